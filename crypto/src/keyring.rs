@@ -187,6 +187,16 @@ impl Keyring {
         self.sign_sum(sum).ct_eq(signature).into()
     }
 
+    /// Signs the digest of a backup's checksums. The key belongs to no epoch, so it outlives rotations.
+    pub fn sign_backup(&self, digest: &[u8; 32]) -> [u8; 32] {
+        Prf::new(&self.state).child("backup").tag(&[&self.domain.0, digest])
+    }
+
+    /// Whether `signature` is that of `digest`, in constant time.
+    pub fn verify_backup(&self, digest: &[u8; 32], signature: &[u8; 32]) -> bool {
+        self.sign_backup(digest).ct_eq(signature).into()
+    }
+
     /// References of `tenant` under the newest reference epoch. Make them once and keep them.
     pub fn references(&self, tenant: &str) -> References {
         References::new(self.reference_epoch(), tenant, &self.reference)

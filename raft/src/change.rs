@@ -1,6 +1,7 @@
 //! How members and leader are changed: one change at a time, each by joint consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::link::Board;
 use crate::link::frame::Kind;
 use crate::link::message::Lane;
 use crate::machine::Machine;
+use crate::restore::restore;
 use crate::roster::{Member, Role, Roster};
 use crate::types::{Types, Vote};
 
@@ -139,6 +141,14 @@ impl Changes {
             Some(member) if member.address == address => Ok(()),
             Some(_) => self.change(ChangeMembers::SetNodes(BTreeMap::from([(node, BasicNode::new(address))]))).await,
         }
+    }
+
+    /// Replaces the state of a node that is alone. No member is added meanwhile.
+    pub(crate) async fn restore(&self, file: PathBuf, index: u64) -> Result<(), ChangeError> {
+        let _turn = self.turn.lock().await;
+        let restored = restore(&self.raft, self.roster.node_id(), file, index).await;
+        self.roster.take(&self.raft, &self.board);
+        restored.map_err(|error| ChangeError::Refused(error.to_string()))
     }
 
     /// Finishes a change that a leader before left half done.

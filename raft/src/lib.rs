@@ -48,6 +48,8 @@ pub mod snapshot;
 
 pub mod survivor;
 
+mod restore;
+
 mod jobs;
 
 mod applier;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
@@ -372,6 +373,28 @@ impl Node {
             changes.hand_over(to).await
         };
         self.change(handing_over).await
+    }
+
+    /// Replaces the whole state of a node that is the only member by the closed database `file`, which is taken from a folder on
+    /// the state's file system. The log continues after `index`, which must lie beyond its end. Returns when the node leads again.
+    ///
+    /// # Errors
+    /// [`ChangeError`]. The state was replaced nevertheless if [`Store::installed`] is `index`.
+    pub async fn restore(&self, file: PathBuf, index: u64) -> Result<(), ChangeError> {
+        let coalescer = Arc::clone(&self.coalescer);
+        let restoring = |changes: Arc<Changes>| async move {
+            let _hold = coalescer.hold_landed().await;
+            changes.restore(file, index).await
+        };
+        self.change(restoring).await
+    }
+
+    /// Whether the disk has `bytes` free beside the reserve that writes need.
+    ///
+    /// # Errors
+    /// The file system does not say.
+    pub fn has_room(&self, bytes: u64) -> io::Result<bool> {
+        self.log.has_room(bytes)
     }
 
     /// Runs a change on the raft thread, where its timers are.

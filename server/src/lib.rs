@@ -26,6 +26,10 @@ pub mod telemetry;
 
 pub mod tls;
 
+mod uuid;
+
+pub mod backup;
+
 pub mod peers;
 
 pub mod core;

@@ -286,7 +286,7 @@ pub(crate) const ERASE: &str = "-- storage::base::erase\nDELETE FROM versions WH
 
 pub(crate) const PUT_META: &str = "-- storage::base::put_meta
 UPDATE applied SET term = ?1, leader = ?2, idx = ?3, sum = ?4, signature = ?5, last_version = ?6, newest = ?7 WHERE one = 1";
-const PUT_MEMBERSHIP: &str = "-- storage::base::put_membership
+pub(crate) const PUT_MEMBERSHIP: &str = "-- storage::base::put_membership
 INSERT OR REPLACE INTO membership(one, term, leader, idx, members) VALUES (1, ?1, ?2, ?3, ?4)";
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! [`Store::settle`] and [`Store::checkpoint`]. Reading order: [`entry`] (what is applied), [`digest`] (what a row adds to
 //! the sum), [`store`] (the state), `current` (its file), `connect` and `migrate` (how that is opened), `memtable` (what is not
 //! in there yet), `scrub` (what must not stay there), `base` (how it gets there), [`writer`], `plan` (whether a command fits), `lookup` (what the database says), `recent` (what a reader was asked
-//! for again), [`reader`], [`checkpoint`], [`snapshot`].
+//! for again), [`reader`], [`checkpoint`], [`snapshot`], [`load`].
 
 pub mod error;
 
@@ -44,6 +44,8 @@ pub mod reader;
 pub mod checkpoint;
 
 pub mod snapshot;
+
+pub mod load;
 
 pub mod compiled;
 

@@ -204,6 +204,32 @@ pub(crate) fn each_digest(
     Ok(())
 }
 
+/// Hands over every row of `table`, until `take` fails.
+pub(crate) fn each_row<E: From<StoreError>>(
+    connection: &Connection,
+    table: Table,
+    mut take: impl FnMut(Row) -> Result<(), E>,
+) -> Result<(), E> {
+    let failed = |e: rusqlite::Error| StoreError::at(table.name(), &[], &e);
+    let mut statement = connection.prepare_cached(ALL.of(table)).map_err(failed)?;
+    let mut rows = statement.query_map([], |row| Ok(owned(key(row)?.to_vec(), &parts(row, 1)?))).map_err(failed)?;
+    rows.try_for_each(|row| take(row.map_err(failed)?))
+}
+
+/// Hands over every blob with its number, until `take` fails.
+pub(crate) fn each_version<E: From<StoreError>>(
+    connection: &Connection,
+    mut take: impl FnMut(u64, VersionBlob) -> Result<(), E>,
+) -> Result<(), E> {
+    let failed = |e: rusqlite::Error| StoreError::at("versions", &[], &e);
+    let mut statement = connection.prepare_cached(ALL_VERSIONS).map_err(failed)?;
+    let rows = statement.query_map([], |row| <(i64, Vec<u8>, Vec<u8>)>::try_from(row));
+    rows.map_err(failed)?.try_for_each(|row| {
+        let (id, wrapped, payload) = row.map_err(failed)?;
+        take(id.cast_unsigned(), VersionBlob { wrapped, payload })
+    })
+}
+
 /// Holds the indexes against their tables.
 pub(crate) fn check_indexes(connection: &Connection) -> Result<(), StoreError> {
     for text in CHECK_INDEXES {
@@ -291,6 +317,7 @@ const CHECK_INDEXES: [&str; 8] = [
 ];
 
 pub(crate) const VERSION: &str = "-- storage::lookup::version\nSELECT wrapped, payload FROM versions WHERE id = ?1";
+const ALL_VERSIONS: &str = "-- storage::lookup::all_versions\nSELECT id, wrapped, payload FROM versions";
 pub(crate) const PAYLOAD_BYTES: &str =
     "-- storage::lookup::payload_bytes\nSELECT length(payload) FROM versions WHERE id = ?1";
 pub(crate) const VERSIONS_AFTER: &str =

@@ -334,6 +334,38 @@ impl Reader {
         self.look(|_, view| Ok(view.standing.membership.as_deref().cloned()))
     }
 
+    /// Hands over every row of one state, table by table, until `take` fails.
+    ///
+    /// # Errors
+    /// As all look-ups, and what `take` returns.
+    pub fn each_row<E: From<StoreError>>(&self, mut take: impl FnMut(Table, Row) -> Result<(), E>) -> Result<(), E> {
+        self.look(|connection, view| {
+            Ok(Table::ALL.into_iter().try_for_each(|table| {
+                let latest = view.rows(table, &[], ALL);
+                let unchanged = |row: Row| if latest.contains_key(&row.key) { Ok(()) } else { take(table, row) };
+                lookup::each_row(connection, table, unchanged)?;
+                latest.values().flatten().try_for_each(|kept| take(table, kept.row.clone()))
+            }))
+        })?
+    }
+
+    /// The same for the blobs of versions, each with its number.
+    ///
+    /// # Errors
+    /// As [`Reader::each_row`].
+    pub fn each_version<E: From<StoreError>>(
+        &self,
+        mut take: impl FnMut(u64, VersionBlob) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.look(|connection, view| {
+            let latest = view.versions((Bound::Unbounded, Bound::Unbounded));
+            let unchanged = |id, blob| if latest.contains_key(&id) { Ok(()) } else { take(id, blob) };
+            Ok(lookup::each_version(connection, unchanged).and_then(|()| {
+                latest.keys().try_for_each(|id| version(connection, view, *id)?.map_or(Ok(()), |blob| take(*id, blob)))
+            }))
+        })?
+    }
+
     /// Reads every row and adds it up, all in one moment, beside whatever the writer does. Also holds the indexes against
     /// their tables, since a token that is missing from one would escape revocation.
     ///

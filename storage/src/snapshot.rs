@@ -131,7 +131,7 @@ fn check(connection: &Connection, file: &Path) -> Result<Meta, StoreError> {
     Ok(meta)
 }
 
-fn new_file(path: &Path) -> Result<File, StoreError> {
+pub(crate) fn new_file(path: &Path) -> Result<File, StoreError> {
     OpenOptions::new()
         .write(true)
         .create_new(true)

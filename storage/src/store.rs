@@ -127,6 +127,11 @@ impl Store {
         told.map(|told| told.len()).map_err(|e| StoreError::file("looking at", place.file(), &e))
     }
 
+    /// Bytes that the write-ahead log takes on the disk. Waits for no lock.
+    pub fn wal_bytes(&self) -> u64 {
+        std::fs::metadata(beside(self.place().file(), "-wal")).map_or(0, |found| found.len())
+    }
+
     /// Opens the database in `directory`, making both if they are not there, and brings its schema up to date.
     ///
     /// # Errors

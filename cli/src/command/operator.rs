@@ -14,6 +14,8 @@ mod raft;
 
 mod recover;
 
+pub(crate) mod backup;
+
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -40,7 +42,7 @@ pub(crate) enum Command {
     JoinToken(cluster::JoinToken),
     /// Show the nodes of the cluster: who leads, who keeps up, whose certificate ends when
     Members,
-    /// The same as `vault` shows them
+    /// Members and snapshots, under the names that `vault` has for them
     #[command(subcommand)]
     Raft(raft::Command),
     /// Take a node out of the cluster
@@ -55,6 +57,8 @@ pub(crate) enum Command {
     Formats(formats::Formats),
     /// Go on with this node alone when the majority of the cluster is lost for good
     Recover(recover::Recover),
+    /// Back up the running server; the backup is encrypted, and opens with what unseals the server
+    Backup(backup::Backup),
 }
 
 /// Runs one of them.
@@ -78,6 +82,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::RotateCa => cluster::rotate_ca(session),
         Command::Formats(arguments) => formats::run(session, arguments),
         Command::Recover(arguments) => recover::run(session, arguments),
+        Command::Backup(arguments) => backup::run(session, arguments),
     }
 }
 

@@ -19,9 +19,9 @@ use keyward_state::keys::KeySlot;
 use keyward_state::seal;
 use keyward_state::{Barrier, Committed, Draft, Generations};
 use keyward_storage::{Position, Reader, Store};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
-use super::{formats, policies};
+use super::{backup, formats, policies};
 use crate::config::{Config, Tls};
 use crate::core::audit_stream::AuditStream;
 use crate::core::ceremony::{Generating, Unsealing};
@@ -78,6 +78,8 @@ pub struct App {
     pub started: Timestamp,
     /// One rotation of the keyring at a time.
     pub rotating: tokio::sync::Mutex<()>,
+    /// Turns to make a backup.
+    pub backups: Arc<Semaphore>,
     /// Limits before parsing.
     pub gate: Gate,
     /// What goes between the nodes, counted.
@@ -209,6 +211,7 @@ impl App {
             proofs,
             started,
             rotating: tokio::sync::Mutex::new(()),
+            backups: Arc::new(Semaphore::new(backup::AT_ONCE_MAX)),
             gate,
             traffic: Traffic::default(),
             decisions: Decisions::default(),

@@ -31,6 +31,10 @@ pub mod events;
 
 pub mod formats;
 
+pub mod backup;
+
+pub mod pause;
+
 pub mod grants;
 
 pub mod idempotency;

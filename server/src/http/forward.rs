@@ -18,6 +18,7 @@ use keyward_raft::ReadError;
 use keyward_wire::answer::{Answer, Body, BoxError, EVENT_STREAM};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::backup;
 use crate::core::app::Worker;
 use crate::core::grants::present;
 use crate::core::idempotency;
@@ -283,7 +284,7 @@ async fn try_send(
         _ => {}
     }
     let (parts, body) = response.into_parts();
-    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM) {
+    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM || kind == backup::MEDIA_TYPE) {
         // It ends when the leader ends it, or the link.
         return Ok(Some(Response::from_parts(parts, Body::stream(Box::pin(body.map_err(BoxError::from))))));
     }

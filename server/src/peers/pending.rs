@@ -48,9 +48,9 @@ pub(crate) enum SealKey {
 #[serde(deny_unknown_fields)]
 struct File {
     format: u32,
-    #[serde(with = "crate::peers::rows::uuid")]
+    #[serde(with = "crate::uuid")]
     cluster: Id,
-    #[serde(with = "crate::peers::rows::uuid")]
+    #[serde(with = "crate::uuid")]
     node: Id,
     #[serde(with = "secret_text")]
     audit_key: Secret<String>,

@@ -21,7 +21,7 @@ use crate::peers::node::{ClusterError, make_folder};
 pub struct Recovery {
     format: u32,
     /// The id that the cluster gets: whoever knows it by the old one is not of it.
-    #[serde(with = "crate::peers::rows::uuid")]
+    #[serde(with = "crate::uuid")]
     pub cluster: Id,
     /// When it was begun.
     pub at: Timestamp,

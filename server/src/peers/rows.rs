@@ -46,7 +46,7 @@ pub struct AuthorityRow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
     /// The node's id.
-    #[serde(with = "uuid")]
+    #[serde(with = "crate::uuid")]
     pub node: Id,
     /// What people call it.
     pub name: String,
@@ -351,21 +351,6 @@ fn number_of(key: &[u8]) -> Result<u64, StateError> {
     digits
         .and_then(|digits| u64::from_str_radix(digits, 16).ok())
         .ok_or_else(|| StateError::internal("the row of a member has no number in its key"))
-}
-
-/// An id as a UUID text.
-pub(crate) mod uuid {
-    use keyward_model::Id;
-    use serde::de::Error as _;
-    use serde::{Deserialize as _, Deserializer, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(id: &Id, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&id.to_uuid())
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Id, D::Error> {
-        Id::from_uuid(&String::deserialize(deserializer)?).ok_or_else(|| D::Error::custom("not an id"))
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 pub mod audit;
 
+pub mod backup;
+
 pub mod capabilities;
 
 pub mod cluster;
@@ -42,6 +44,7 @@ pub static ENGINE: Engine = Engine {
         mounts::ENDPOINTS,
         policy::ENDPOINTS,
         init::ENDPOINTS,
+        backup::ENDPOINTS,
         generate_root::ENDPOINTS,
         metrics::ENDPOINTS,
         cluster::ENDPOINTS,

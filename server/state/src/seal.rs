@@ -1,5 +1,7 @@
 //! Sealing and unsealing: the records of the seals, init.
 
+pub mod restore;
+
 use std::sync::Arc;
 
 use base64::Engine as _;

@@ -1,8 +1,9 @@
-//! `operator raft`: the members of the cluster, as `vault` shows them.
+//! `operator raft`: members and backups, under the names that `vault` has for them.
 
 use clap::Subcommand;
 use serde_json::{Value, json};
 
+use super::backup;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::output::cell;
@@ -12,14 +13,34 @@ use crate::output::cell;
 pub(crate) enum Command {
     /// Show the nodes of the cluster; `keyward operator members` says more about them
     ListPeers,
+    /// Make, check or restore a backup
+    #[command(subcommand)]
+    Snapshot(Snapshot),
 }
 
-/// Shows the members in the shape that scripts for `vault` read.
+/// What to do with a backup.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Snapshot {
+    /// The same as `keyward operator backup`
+    Save(backup::Backup),
+    /// Check a backup and show what it holds; needs no server and no key
+    Inspect(backup::Inspect),
+}
+
+/// Runs one of them.
 ///
 /// # Errors
 /// Refused.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
-    let Command::ListPeers = command;
+    match command {
+        Command::ListPeers => list_peers(session),
+        Command::Snapshot(Snapshot::Save(arguments)) => backup::run(session, arguments),
+        Command::Snapshot(Snapshot::Inspect(arguments)) => backup::inspect(session, arguments),
+    }
+}
+
+/// Shows the members in the shape that scripts for `vault` read.
+fn list_peers(session: &mut Session) -> Result<(), CliError> {
     let Some(answer) = session.client()?.get("sys/cluster/members", &[])? else {
         return Err(CliError::Absent("this server does not know members".into(), None));
     };

@@ -1,0 +1,187 @@
+//! `operator backup`: a backup of the running server, checked while it arrives.
+
+pub(crate) mod keys;
+
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use keyward_server::backup::{self, BackupError, Summary, Totals};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::printable;
+
+/// The route of backups.
+pub(super) const SNAPSHOT: &str = "sys/storage/raft/snapshot";
+/// Bytes between two flushes of the file. More at once would delay a server on the same disk.
+const FLUSH_BYTES: usize = 2 << 20;
+
+/// Where the backup goes.
+#[derive(Args, Debug)]
+pub(crate) struct Backup {
+    /// The file to write, or `-` for standard output. An existing file is replaced once the backup is complete
+    destination: String,
+}
+
+/// A backup to look at.
+#[derive(Args, Debug)]
+pub(crate) struct Inspect {
+    /// The backup
+    file: PathBuf,
+    /// Also check that this key file opens it
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+/// Makes a backup.
+///
+/// # Errors
+/// Refused, broken off, or the destination cannot be written.
+pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliError> {
+    let (client, began) = (session.client()?.plain(), Instant::now());
+    if arguments.destination == "-" {
+        if io::stdout().is_terminal() {
+            return Err(CliError::Usage("a backup is binary: redirect standard output, or name a file".into()));
+        }
+        return download(&client, &mut io::stdout().lock()).map(drop);
+    }
+    let summary = save(&client, Path::new(&arguments.destination))?;
+    show(session, &arguments.destination, &summary)?;
+    session.output.say(&format!("\nbacked up in {:.1} s", began.elapsed().as_secs_f64()))
+}
+
+/// Checks a backup without a server, and shows what it holds.
+///
+/// # Errors
+/// It is no sound backup, or the key file does not open it.
+pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), CliError> {
+    let summary = check(&arguments.file)?;
+    show(session, &arguments.file.to_string_lossy(), &summary)?;
+    let Some(key_file) = &arguments.key_file else { return Ok(()) };
+    keys::ask(&summary.manifest, Some(key_file))?;
+    session.output.say(&format!("\n{} opens it", key_file.display()))
+}
+
+/// Reads a whole backup and compares its checksums.
+///
+/// # Errors
+/// It is no sound backup.
+pub(crate) fn check(path: &Path) -> Result<Summary, CliError> {
+    File::open(path).map_err(BackupError::from).and_then(backup::check).map_err(|error| match error {
+        BackupError::Io(error) => CliError::file(path, "cannot read", &error),
+        error => CliError::Local(format!("`{}`: {error}", path.display())),
+    })
+}
+
+/// Copies a new backup to `out`, and checks it on the way.
+///
+/// # Errors
+/// Refused, broken off, or `out` fails. What was written is no backup then.
+pub(crate) fn download(client: &Client, out: &mut dyn Write) -> Result<Summary, CliError> {
+    let mut copy = Tee { source: client.open(SNAPSHOT, &[], None)?, out, failure: None };
+    let checked = backup::check(&mut copy);
+    if let Some(error) = copy.failure.or_else(|| checked.as_ref().ok().and_then(|_| copy.out.flush().err())) {
+        return Err(CliError::Local(format!("cannot write the backup: {error}")));
+    }
+    checked.map_err(|error| match error {
+        BackupError::Io(_) | BackupError::Cut(_) => {
+            CliError::Server("the backup broke off before its end; if the server cancelled it, its log says why".into())
+        }
+        error => CliError::Server(error.to_string()),
+    })
+}
+
+/// Writes a new backup to `path`, with mode 0600. The name never holds a partial file.
+///
+/// # Errors
+/// As [`download`]. An earlier file of that name is unchanged.
+pub(crate) fn save(client: &Client, path: &Path) -> Result<Summary, CliError> {
+    let failed = |error: io::Error| CliError::file(path, "cannot write", &error);
+    // A device or a pipe must not be replaced, nor the link to a file.
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        return download(client, &mut File::options().write(true).open(path).map_err(failed)?);
+    }
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let names = File::open(folder).map_err(failed)?;
+    let partial =
+        tempfile::Builder::new().prefix(".keyward-").suffix(".partial").tempfile_in(folder).map_err(failed)?;
+    let summary = download(client, &mut Flushed { file: partial.as_file(), unflushed: 0 })?;
+    partial.persist(&path).map_err(|error| failed(error.error))?;
+    names.sync_all().map_err(failed)?;
+    Ok(summary)
+}
+
+/// Shows what the backup called `name` holds.
+///
+/// # Errors
+/// The output cannot be written.
+pub(crate) fn show(session: &mut Session, name: &str, summary: &Summary) -> Result<(), CliError> {
+    let Summary { manifest, totals, bytes } = summary;
+    let Totals { secrets, versions, entries, mounts, policies, tokens, .. } = totals;
+    let made = keyward_model::Timestamp(0).plus_seconds(manifest.created.seconds()).rfc3339();
+    let facts = [
+        ("Backup", format!("{name} ({:.1} MiB)", (*bytes as f64 / 1_048_576.0).max(0.1))),
+        ("Made", format!("{made} by keyward {}, format {}", printable(&manifest.release), manifest.format)),
+        ("Cluster ID", format!("{}, at entry {}", manifest.cluster.to_uuid(), manifest.index)),
+        ("Secrets", format!("{secrets} with {versions} versions, {entries} unversioned entries")),
+        ("Access", format!("{mounts} mounts, {policies} policies, {tokens} tokens")),
+        ("Opened By", manifest.opened_by()),
+    ];
+    session.output.facts(&document(name, summary), &facts)
+}
+
+/// The same for programs.
+pub(crate) fn document(name: &str, Summary { manifest, totals, bytes }: &Summary) -> Value {
+    json!({
+        "backup": name,
+        "bytes": bytes,
+        "created": manifest.created.rfc3339(),
+        "release": manifest.release,
+        "format": manifest.format,
+        "cluster_id": manifest.cluster.to_uuid(),
+        "index": manifest.index,
+        "totals": totals,
+        "opened_by": manifest.opened_by(),
+    })
+}
+
+/// Writes everything that is read through it to `out`.
+struct Tee<'a, R> {
+    source: R,
+    out: &'a mut dyn Write,
+    failure: Option<io::Error>,
+}
+
+impl<R: Read> Read for Tee<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.source.read(buffer)?;
+        self.out.write_all(&buffer[..read]).map_err(|error| self.failure.insert(error).kind())?;
+        Ok(read)
+    }
+}
+
+/// A file that reaches the disk in small steps.
+struct Flushed<'a> {
+    file: &'a File,
+    unflushed: usize,
+}
+
+impl Write for Flushed<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        if self.unflushed >= FLUSH_BYTES {
+            self.flush()?;
+        }
+        self.file.write(data).inspect(|written| self.unflushed += written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.unflushed = 0;
+        self.file.sync_data()
+    }
+}

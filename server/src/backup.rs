@@ -1,0 +1,98 @@
+//! The backup file: a gzipped tar with the encrypted rows of one moment. `docs/reference/backup-format.md` describes it.
+//!
+//! Everything here blocks, and holds one part of the file in memory at a time.
+//! Reading order: `manifest` (what a backup says about itself), `gzip`, `write`, `read` (checks without keys), `unpack` (a
+//! database from a backup, and checks with keys).
+
+mod manifest;
+
+mod gzip;
+
+mod write;
+
+mod read;
+
+mod unpack;
+
+use std::io;
+
+use keyward_model::{Row, Table, VersionBlob};
+use keyward_state::StateError;
+use keyward_storage::StoreError;
+use serde::{Deserialize, Serialize};
+
+pub use self::manifest::{Manifest, Summary, Totals};
+pub use self::read::{check, manifest};
+pub use self::unpack::{Unpacked, rehearse};
+pub use self::write::write;
+
+/// The media type of a backup.
+pub const MEDIA_TYPE: &str = "application/gzip";
+
+/// The layout of the file that this release writes, and the newest that it reads.
+const LAYOUT: u32 = 1;
+/// Members of the archive, in this order. The parts of the state follow the manifest.
+const MANIFEST: &str = "meta.json";
+const TOTALS: &str = "totals.json";
+const SUMS: &str = "SHA256SUMS";
+const SIGNATURE: &str = "SHA256SUMS.sealed";
+
+/// Why a backup cannot be made or used.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The file is something else.
+    #[error("this is not a backup of Keyward: {0}")]
+    Foreign(&'static str),
+    /// The file ends early.
+    #[error("the backup is cut off after {0} bytes; copy it again, or use another one")]
+    Cut(u64),
+    /// The file is not as it was written.
+    #[error("the backup is damaged: {0}; copy it again, or use another one")]
+    Damaged(String),
+    /// A newer release wrote it, in a layout or data format that this one does not know.
+    #[error(
+        "the backup was made by a newer release (keyward {0}) in a format that this one does not know; use that release"
+    )]
+    Newer(String),
+    /// The keys open none of its seals. The text names the seals.
+    #[error("the key does not open this backup, which needs {0} of the cluster that made it, as of that time")]
+    WrongKey(String),
+    /// The checksums fit, but the cluster did not sign them.
+    #[error("the backup was changed after it was made: its signature does not match; use another one")]
+    Tampered,
+    /// The state of the node that makes the backup is not what was signed.
+    #[error("the state of this node is damaged: its rows do not add up to the signed sum; back up another node")]
+    Unsound,
+    /// The source or the destination failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// A state database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A row cannot be read.
+    #[error("the state cannot be read: {0:?}")]
+    State(StateError),
+}
+
+impl From<StateError> for BackupError {
+    fn from(error: StateError) -> Self {
+        Self::State(error)
+    }
+}
+
+/// One record of a part, encoded by postcard.
+#[derive(Serialize, Deserialize)]
+enum Item {
+    Row(Table, Row),
+    Version(u64, VersionBlob),
+}
+
+/// The name of a part. The first has number 1.
+fn part_name(number: u64) -> String {
+    format!("state/{number:06}")
+}
+
+/// The line of `SHA256SUMS` for a member, as `sha256sum` writes it.
+fn sum_line(name: &str, content: &[u8]) -> String {
+    format!("{}  {name}\n", hex::encode(<sha2::Sha256 as sha2::Digest>::digest(content)))
+}
