@@ -10,6 +10,8 @@ mod instead;
 
 mod sender;
 
+mod upload;
+
 use std::sync::Arc;
 use std::time::Duration;
 

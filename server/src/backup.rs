@@ -28,6 +28,8 @@ pub use self::write::write;
 
 /// The media type of a backup.
 pub const MEDIA_TYPE: &str = "application/gzip";
+/// The header field in which a restore brings keys.
+pub const KEY_HEADER: &str = "keyward-backup-key";
 
 /// The layout of the file that this release writes, and the newest that it reads.
 const LAYOUT: u32 = 1;

@@ -192,6 +192,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
     make_folder(&config.data)?;
     node::refuse_unfinished(&config.data)?;
+    recovery::forget_void_restore(&config.data)?;
     let identity = Identity::of_folder(&config.data, &*entropy)?;
     let called = identity::last_name(&config.data);
     config.cluster.node_name = config.cluster.node_name.or_else(|| called.clone());
@@ -207,6 +208,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let audit_stream = audit_stream.map_err(|source| BootError::File { path: "thread".into(), source })?;
     let store_options = keyward_storage::Options::default();
     let store = Store::open(&config.data.join("state"), &store_options)?;
+    system::restore::staging::clean(&store);
     if !keyward_storage::compiled::is_compiled_for_speed()? {
         tracing::warn!(
             "reads of several clients at once are slow with this binary, and what is destroyed may stay in the database file for \
@@ -263,7 +265,10 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     make_audit_good(&node, held, &outcomes)?;
     recall_events(&node, held, &remembered.events)?;
     let barrier = Arc::new(Barrier::new(node, Arc::clone(&clock), Arc::clone(&entropy), generations, keys));
-    unseal_by_key_file(&config, &store, &barrier, cluster.node())?;
+    // A backup that was installed without keys knows only the key files of its old nodes.
+    if !cluster.restore().is_some_and(|restore| restore.sealed) {
+        unseal_by_key_file(&config, &store, &barrier, cluster.node())?;
+    }
     if let Ok(keyring) = barrier.keyring() {
         let format = formats::load(&keyring, &store.reader()?).map_err(BootError::Start)?;
         formats::check(format).map_err(ClusterError::Content)?;

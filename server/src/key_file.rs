@@ -31,6 +31,18 @@ pub enum KeyFileError {
 /// # Errors
 /// The file cannot be read or written, or holds something else.
 pub fn ensure(config: &Config, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
+    ensure_as(config, None, entropy)
+}
+
+/// As [`ensure`]. A missing file gets the key `wanted`, if there is one.
+///
+/// # Errors
+/// As [`ensure`].
+pub fn ensure_as(
+    config: &Config,
+    wanted: Option<&Secret<[u8; 32]>>,
+    entropy: &dyn Entropy,
+) -> Result<Secret<[u8; 32]>, KeyFileError> {
     let path = config.key_file();
     if let Some(key) = read(&path).map_err(unreadable)? {
         if let Some(doubt) = files::open_to_others(&path) {
@@ -39,7 +51,10 @@ pub fn ensure(config: &Config, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>
         return Ok(key);
     }
     let mut key = Secret::new([0; 32]);
-    entropy.fill(key.expose_mut());
+    match wanted {
+        Some(wanted) => key.expose_mut().copy_from_slice(wanted.expose()),
+        None => entropy.fill(key.expose_mut()),
+    }
     let text = Secret::new(STANDARD.encode(key.expose()) + "\n");
     let folder = path.parent().map_or(Ok(()), files::make_folder);
     folder.and_then(|()| write_private(&path, text.expose().as_bytes())).map_err(|error| {

@@ -37,11 +37,48 @@ pub const TARGETS: &[Target] = &[
     Target { name: "command", run: commands, corpus: batches },
     Target { name: "log_record", run: log_record, corpus: records },
     Target { name: "envelope", run: envelope, corpus: envelopes },
+    Target { name: "backup", run: backup, corpus: backups },
     Target { name: "secret_uri", run: secret_uri, corpus: uris },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "yaml", run: yaml, corpus: yaml_texts },
 ];
+
+/// A backup file; and a manifest, totals and a part, one a line, in an archive whose checksums fit.
+pub fn backup(bytes: &[u8]) {
+    for file in [bytes, &backup_of(bytes)] {
+        if let Ok(summary) = keyward_server::backup::check(file) {
+            assert_eq!(summary.bytes, file.len() as u64, "all of a sound backup was read");
+        }
+    }
+}
+
+fn backup_of(bytes: &[u8]) -> Vec<u8> {
+    let mut lines = bytes.splitn(3, |byte| *byte == b'\n');
+    let [manifest, totals, part] = [(); 3].map(|()| lines.next().unwrap_or_default());
+    let members = [
+        ("meta.json", manifest),
+        ("state/000001", part),
+        ("totals.json", totals),
+        ("SHA256SUMS", &[]),
+        ("SHA256SUMS.sealed", &[0; 32]),
+    ];
+    crate::archive::pack(&members.map(|(name, content)| (name.to_owned(), content.to_vec())))
+}
+
+fn backups() -> Vec<Vec<u8>> {
+    let (id, sum) = (Id::ZERO.to_uuid(), "00".repeat(32));
+    let manifest = serde_json::json!({
+        "keyward_backup": 1, "release": "1", "format": 1, "created": 0, "domain": id, "cluster": id, "index": 1,
+        "seals": [], "sum": sum, "signature": sum, "last_version": 1, "newest": 0,
+    });
+    let totals = r#"{"rows":0,"secrets":0,"versions":1,"entries":0,"mounts":0,"policies":0,"tokens":0}"#;
+    let [blob, row] = ["\x01\x01\x01w\x01p", "\0\x05\x01k\x01\0\0\x01\x01\x01b"]
+        .map(|part| format!("{manifest}\n{totals}\n{part}").into_bytes());
+    let file = backup_of(&blob);
+    keyward_server::backup::check(&file[..]).unwrap();
+    vec![file, blob, row]
+}
 
 /// A request's verb, target and headers.
 pub fn path(bytes: &[u8]) {

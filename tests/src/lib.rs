@@ -19,6 +19,8 @@ pub mod disk;
 
 pub mod slow_disk;
 
+pub mod archive;
+
 pub mod client;
 
 pub mod hashicorp;

@@ -16,6 +16,8 @@ mod recover;
 
 pub(crate) mod backup;
 
+pub(crate) mod restore;
+
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -59,6 +61,10 @@ pub(crate) enum Command {
     Recover(recover::Recover),
     /// Back up the running server; the backup is encrypted, and opens with what unseals the server
     Backup(backup::Backup),
+    /// Restore a backup into a node that is not initialised, or with -path one secret or folder into the running cluster
+    Restore(restore::Restore),
+    /// End the pause after a restore: the cluster calls other systems again
+    Resume,
 }
 
 /// Runs one of them.
@@ -83,6 +89,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Formats(arguments) => formats::run(session, arguments),
         Command::Recover(arguments) => recover::run(session, arguments),
         Command::Backup(arguments) => backup::run(session, arguments),
+        Command::Restore(arguments) => restore::run(session, arguments),
+        Command::Resume => restore::resume(session),
     }
 }
 

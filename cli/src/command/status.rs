@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Session;
+use super::operator::restore::PAUSED;
 use super::operator::{cluster, formats};
 use crate::client::Client;
 use crate::error::CliError;
@@ -37,6 +38,9 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
             cluster::remark(session, &leader);
         }
         formats::remark(&mut session.output, &leader);
+        if status["paused"] == true {
+            session.output.hint(&format!("\n{PAUSED}"));
+        }
     }
     if sealed { Err(CliError::Quiet(2)) } else { Ok(()) }
 }
@@ -64,6 +68,8 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
         row("Unseal Nonce", &status["nonce"]);
     }
     row("Peer Unseal", &status["keyward_peer_unseal"]);
+    row("Paused", &status["paused"]);
+    row("Restored As Of", &status["restored_as_of"]);
     row("Version", &status["version"]);
     row("Storage Type", &status["storage_type"]);
     row("Cluster Name", &status["cluster_name"]);

@@ -75,16 +75,8 @@ impl Unpacked {
             OpenError::Keyring(_) => self.summary.manifest.wrong_key(),
             _ => damaged("it has no readable keyring"),
         })?;
-        self.authenticate(&opened.keyring).map(|()| opened)
-    }
-
-    /// Checks the file's signature. Any keyring of the same installation can, also after rotations.
-    ///
-    /// # Errors
-    /// [`BackupError::Tampered`].
-    pub fn authenticate(&self, keyring: &Keyring) -> Result<(), BackupError> {
         let Signed { digest, signature } = &self.signed;
-        if keyring.verify_backup(digest, signature) { Ok(()) } else { Err(BackupError::Tampered) }
+        if opened.keyring.verify_backup(digest, signature) { Ok(opened) } else { Err(BackupError::Tampered) }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use keyward_audit::Journal;
@@ -173,6 +174,17 @@ impl std::fmt::Debug for Stopped {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Stopped").field("node", &self.node).finish_non_exhaustive()
     }
+}
+
+/// Removes the marker of a restore that was interrupted before its state was installed: the node goes on as it was.
+pub(super) fn forget_void_restore(data: &Path) -> Result<(), BootError> {
+    let folder = data.join("cluster");
+    let Some(begun) = Recovery::read(&folder)?.filter(|begun| begun.restore.is_some()) else { return Ok(()) };
+    if Store::open(&data.join("state"), &keyward_storage::Options::default())?.installed() != Some(begun.index) {
+        tracing::warn!("a restore was interrupted before it changed anything: run it again");
+        Recovery::forget(&folder)?;
+    }
+    Ok(())
 }
 
 /// Why the user `me` may not work in the folder of `owner`, who could not read what it leaves there.

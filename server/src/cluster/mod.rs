@@ -7,6 +7,8 @@ pub mod host;
 
 pub mod recovery;
 
+pub mod restore;
+
 pub mod renewal;
 
 pub mod rotation;

@@ -21,6 +21,9 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
     if barrier.is_sealed() || !barrier.node().leads() {
         return Ok(false);
     }
+    if let Some(restore) = recovery.restore {
+        return super::restore::finish(worker, recovery, restore).await;
+    }
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     if installation.cluster != recovery.cluster {
         let mut facts = Facts::of_server(barrier);

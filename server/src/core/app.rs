@@ -21,7 +21,7 @@ use keyward_state::{Barrier, Committed, Draft, Generations};
 use keyward_storage::{Position, Reader, Store};
 use tokio::sync::{Semaphore, watch};
 
-use super::{backup, formats, policies};
+use super::{backup, formats, pause, policies};
 use crate::config::{Config, Tls};
 use crate::core::audit_stream::AuditStream;
 use crate::core::ceremony::{Generating, Unsealing};
@@ -80,6 +80,8 @@ pub struct App {
     pub rotating: tokio::sync::Mutex<()>,
     /// Turns to make a backup.
     pub backups: Arc<Semaphore>,
+    /// One restore at a time.
+    pub restoring: Arc<tokio::sync::Mutex<()>>,
     /// Limits before parsing.
     pub gate: Gate,
     /// What goes between the nodes, counted.
@@ -212,6 +214,7 @@ impl App {
             started,
             rotating: tokio::sync::Mutex::new(()),
             backups: Arc::new(Semaphore::new(backup::AT_ONCE_MAX)),
+            restoring: Arc::default(),
             gate,
             traffic: Traffic::default(),
             decisions: Decisions::default(),
@@ -446,6 +449,9 @@ impl Worker {
         let (found, generation) = self.app.batches.get(key);
         found.or_else(|| {
             let (opened, parent) = batch::open(keyring, token)?;
+            if pause::is_revoked(self, opened.created).unwrap_or(true) {
+                return None;
+            }
             let session = Arc::new(Session::of_batch(*key, opened, parent, token));
             self.app.batches.put(*key, Arc::clone(&session), generation);
             Some(session)

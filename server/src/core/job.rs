@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::core::app::Worker;
+use crate::core::pause;
 use crate::core::refusal::Refusal;
 
 /// Becomes true when the server stops.
@@ -28,6 +29,8 @@ pub struct Job {
 pub enum On {
     /// The one that leads, while it is unsealed: what changes the state.
     Leader,
+    /// The same, but not during the pause after a restore: what rotates keys or acts on other systems.
+    ResumedLeader,
     /// Each.
     EveryNode,
 }
@@ -49,7 +52,10 @@ pub async fn repeat(
             _ = stop.wait_for(|stop| *stop) => return,
         }
         let barrier = &worker.app.barrier;
-        if on == On::Leader && (barrier.is_sealed() || !barrier.node().leads()) {
+        if on != On::EveryNode && (barrier.is_sealed() || !barrier.node().leads()) {
+            continue;
+        }
+        if on == On::ResumedLeader && pause::is_paused(&worker).unwrap_or(true) {
             continue;
         }
         if let Err(refusal) = turn(&worker).await {

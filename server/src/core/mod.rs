@@ -35,6 +35,8 @@ pub mod backup;
 
 pub mod pause;
 
+pub mod upload;
+
 pub mod grants;
 
 pub mod idempotency;

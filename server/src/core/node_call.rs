@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Request, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::{BodyExt as _, Limited};
+use keyward_wire::answer::Body;
 use tokio::time::timeout;
 
 use crate::core::app::Worker;
@@ -50,7 +51,7 @@ impl Told {
 /// Asks the node that leads. `None`: it could not be reached, or did not answer in time.
 pub async fn ask(worker: &Worker, leader: u64, call: &NodeCall, body: Bytes) -> Option<Told> {
     let mut sender = link(worker, leader).await?;
-    let mut request = Request::new(Full::new(body));
+    let mut request = Request::new(Body::new(body));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = Uri::builder().scheme("https").authority("leader").path_and_query(call.path).build().ok()?;
     let told = async {

@@ -32,7 +32,24 @@ pub struct Restored {
 /// # Errors
 /// The row cannot be read.
 pub fn is_paused(worker: &Worker) -> Result<bool, Refusal> {
-    Ok(Restored::load(worker.reader())?.is_some_and(|restored| restored.paused))
+    Ok(paused_as_of(worker)?.is_some())
+}
+
+/// While the cluster is paused: when its backup was made.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn paused_as_of(worker: &Worker) -> Result<Option<Timestamp>, Refusal> {
+    if let Some(unfinished) = worker.app.cluster.restore() {
+        return Ok(Some(unfinished.backup));
+    }
+    Ok(Restored::load(worker.reader())?.filter(|restored| restored.paused).map(|restored| restored.backup))
+}
+
+/// Whether a restore has revoked the batch tokens of this time, or may be about to.
+pub(super) fn is_revoked(worker: &Worker, created: Timestamp) -> Result<bool, Refusal> {
+    Ok(worker.app.cluster.restore().is_some()
+        || Restored::load(worker.reader())?.is_some_and(|restored| restored.revoked_until_s >= Some(created.seconds())))
 }
 
 /// Refuses while the cluster is paused. Called before anything is done in another system.

@@ -166,7 +166,9 @@ fn authenticate(
         return Err(Refusal::Sealed);
     }
     if worker.app.cluster.is_recovering() {
-        return Err(Refusal::Unavailable("this node is about to go on alone; try again in a moment".into()));
+        return Err(Refusal::Unavailable(
+            "this node is finishing a recovery or a restore; try again in a moment".into(),
+        ));
     }
     let session = match request.token() {
         Some(token) if !matches!(endpoint.guard, Guard::Login) => worker.session(token)?,

@@ -20,6 +20,7 @@ use crate::core::idempotency::CallersId;
 use crate::core::refusal::Refusal;
 use crate::core::sender::Evidence;
 use crate::core::strict;
+use crate::core::upload::Upload;
 use crate::limits::Room;
 use keyward_wire::{duration, gotext, media_type, path};
 
@@ -103,6 +104,8 @@ pub struct Request {
     flagged: Option<&'static str>,
     /// The body, not parsed. Empty where the verb has none.
     pub body: Bytes,
+    /// The body instead, where it may have any size.
+    pub upload: Option<Box<Upload>>,
     /// The body is a form, not JSON.
     pub form: bool,
     /// What a JSON body may ask of us.
@@ -325,6 +328,7 @@ impl Head {
             query: self.query,
             flagged: self.flagged,
             body,
+            upload: None,
             form,
             json: self.json,
             headers,
@@ -394,6 +398,11 @@ impl Request {
         Self { _room: Some(room), ..self }
     }
 
+    /// With a body that its endpoint reads, and with its parameters in `query`.
+    pub fn uploading(self, upload: Upload, query: &str) -> Self {
+        Self { upload: Some(Box::new(upload)), query: query.to_owned(), form: false, ..self }
+    }
+
     /// Asked by a router, to which the client sent this verb.
     pub fn through(self, via: Method) -> Self {
         let face = if self.face == Face::Compatible { Face::Translated } else { self.face };
@@ -416,6 +425,7 @@ impl Request {
             path: self.path.clone(),
             query: self.query.clone(),
             body: Bytes::new(),
+            upload: None,
             json: self.json,
             headers: self.headers.clone(),
             evidence: None,
@@ -449,7 +459,7 @@ impl Request {
             return Params::from_form(&self.body, Check::Handler)
                 .map_err(|error| Refusal::malformed(error.to_string()));
         }
-        if matches!(self.operation, Operation::Update | Operation::Patch) {
+        if matches!(self.operation, Operation::Update | Operation::Patch) && self.upload.is_none() {
             let object =
                 Object::parse(&self.body, &self.json).map_err(|error| Refusal::malformed(error.to_string()))?;
             return Ok(Params::from_body(object, Check::Handler));

@@ -10,4 +10,6 @@ pub mod kv1;
 
 pub mod kv2;
 
+pub mod restored;
+
 pub mod store;

@@ -8,9 +8,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::SendRequest;
 use keyward_dpop::Url;
 use keyward_model::Id;
@@ -36,6 +35,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(2);
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// How long the leader may take over a request that was passed on.
 const ANSWER_WAIT: Duration = Duration::from_secs(90);
+/// The same for one with a backup as its body.
+const UPLOAD_WAIT: Duration = Duration::from_secs(3600);
 
 /// The status of a node that began a request with an id of its caller's, and does not know what became of it.
 pub(crate) const OUTCOME_UNKNOWN: u16 = 425;
@@ -43,7 +44,8 @@ pub(crate) const OUTCOME_UNKNOWN: u16 = 425;
 const AGAIN_MAX: Duration = Duration::from_secs(10);
 
 /// Fields that hold a secret.
-const SECRETS: [HeaderName; 5] = [
+const SECRETS: [HeaderName; 6] = [
+    HeaderName::from_static(backup::KEY_HEADER),
     HeaderName::from_static("x-vault-token"),
     header::AUTHORIZATION,
     HeaderName::from_static("dpop"),
@@ -263,13 +265,14 @@ async fn pass_on(
 /// Sends a request over a link and waits for the answer. `None` if who was taken for the leader says that it is not.
 async fn try_send(
     worker: &Worker,
-    mut sender: SendRequest<Full<Bytes>>,
+    mut sender: SendRequest<Body>,
     line: &Line,
     request: &Request,
 ) -> Result<Option<Response<Body>>, Elsewhere> {
     let forwarded = rewritten(line, request).ok_or(Elsewhere::NotLeader)?;
     worker.app.traffic.passed_on.note();
-    let response = match timeout(ANSWER_WAIT, sender.try_send_request(forwarded)).await {
+    let wait = if request.upload.is_some() { UPLOAD_WAIT } else { ANSWER_WAIT };
+    let response = match timeout(wait, sender.try_send_request(forwarded)).await {
         Ok(Ok(response)) => response,
         Ok(Err(mut error)) => {
             tracing::debug!(error = %error.error(), "a request could not be passed on");
@@ -293,7 +296,7 @@ async fn try_send(
 }
 
 /// The request as it goes over the link.
-fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Full<Bytes>>> {
+fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Body>> {
     let mut headers = request.headers.clone();
     for hop in [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::TE, header::TRAILER] {
         headers.remove(hop);
@@ -320,7 +323,10 @@ fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Full<Bytes>>>
     }
     let path = line.uri.path_and_query().map_or("/", |path| path.as_str());
     let uri = Uri::builder().scheme("https").authority("leader").path_and_query(path).build().ok()?;
-    let mut forwarded = HttpRequest::new(Full::new(request.body.clone()));
+    let mut forwarded = HttpRequest::new(match &request.upload {
+        Some(upload) => Body::stream(Box::pin(upload.take()?.map_err(BoxError::from))),
+        None => Body::new(request.body.clone()),
+    });
     *forwarded.method_mut() = line.method.clone();
     *forwarded.uri_mut() = uri;
     *forwarded.headers_mut() = headers;

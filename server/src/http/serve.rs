@@ -36,6 +36,7 @@ use crate::core::problem;
 use crate::core::refusal::Refusal;
 use crate::core::request::{self, Early, Face, Head, Request, is_native};
 use crate::core::sender::{self, Evidence};
+use crate::core::upload::{Upload, is_upload};
 use crate::http::forward::{self, Line};
 use crate::http::routes;
 use crate::http::waiting::RequestTimer;
@@ -442,6 +443,10 @@ async fn read(
     }
     let body = if body.is_end_stream() {
         Bytes::new()
+    } else if is_upload(&parts.method, &parts.uri) {
+        let (head, now) = (head(&parts.method, &parts.uri)?, worker.app.barrier.now());
+        let request = head.with_body(id, now, parts.headers, Bytes::new(), source)?;
+        return Ok(request.uploading(Upload::new(body), parts.uri.query().unwrap_or_default()));
     } else {
         if body.size_hint().lower() > limits.body_bytes_max as u64 {
             return Err(Refusal::TooLarge.into());

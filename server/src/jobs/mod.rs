@@ -83,7 +83,7 @@ pub const JOBS: &[Job] = &[
         name: "rotation",
         run: |worker, stop| {
             let turn = async |worker: &_| rotation::turn(worker).await.map(drop);
-            Box::pin(repeat(worker, stop, "rotation", (On::Leader, EVERY), turn))
+            Box::pin(repeat(worker, stop, "rotation", (On::ResumedLeader, EVERY), turn))
         },
     },
     Job { name: "rewrap", run: |worker, stop| Box::pin(rewrap::run(worker, stop)) },

@@ -4,10 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Full;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use keyward_wire::answer::Body;
 use tokio::time::{Instant, timeout};
 
 use crate::peers::dialer::dial;
@@ -23,7 +22,7 @@ pub(crate) const LINK_WINDOW_BYTES: u32 = 8 << 20;
 pub(crate) const REQUEST_WINDOW_BYTES: u32 = 1 << 20;
 
 /// Sends requests over a link.
-pub type Sender = SendRequest<Full<Bytes>>;
+pub type Sender = SendRequest<Body>;
 
 /// The link, opened when it is needed.
 #[derive(Default)]

@@ -28,7 +28,7 @@ use crate::identity::{FIRST_INCARNATION, Identity};
 use crate::peers::authority::Subject;
 use crate::peers::certificate::{self, CertificateError, Facts, Held};
 use crate::peers::listener::{self, Knock, Seats};
-use crate::peers::recovery::Recovery;
+use crate::peers::recovery::{Recovery, Restore};
 use crate::peers::tenure::Tenure;
 use crate::peers::tls::{self, Trust};
 use crate::peers::unseal::hold::Hold;
@@ -290,6 +290,34 @@ impl Cluster {
     /// Whether there is one. Asked for every request.
     pub fn is_recovering(&self) -> bool {
         self.recovery.load().is_some()
+    }
+
+    /// The restore that this node has to finish, if the recovery is one.
+    pub fn restore(&self) -> Option<Restore> {
+        self.recovery.load().as_ref()?.restore
+    }
+
+    /// Begins one while the node runs. It serves nothing from now on.
+    ///
+    /// # Errors
+    /// The marker file cannot be written.
+    pub(crate) fn begin_recovery(&self, recovery: Recovery) -> Result<(), ClusterError> {
+        recovery.keep(&self.folder)?;
+        self.recovery.store(Some(Arc::new(recovery)));
+        Ok(())
+    }
+
+    /// Makes this a node that has no peers and trusts no authority, as before its first join token.
+    ///
+    /// # Errors
+    /// The file that names its cluster cannot be removed.
+    pub(crate) fn leave(&self) -> Result<(), ClusterError> {
+        self.trust.store(None);
+        let path = self.folder.join(FILE);
+        match std::fs::remove_file(&path).and_then(|()| std::fs::File::open(&self.folder)?.sync_all()) {
+            Err(source) if source.kind() != io::ErrorKind::NotFound => Err(ClusterError::File { path, source }),
+            _ => Ok(()),
+        }
     }
 
     /// It is finished.

@@ -29,12 +29,32 @@ pub struct Recovery {
     pub index: u64,
     /// Its term.
     pub term: u64,
+    /// If the state comes from a backup, which is installed at `index`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
+}
+
+/// What is left to do for a state that comes from a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Restore {
+    /// When the backup was made.
+    pub backup: Timestamp,
+    /// Whether all tokens are to be revoked.
+    pub revoke_tokens: bool,
+    /// Whether it was installed without keys, so that it still has the key files of the old nodes.
+    pub sealed: bool,
 }
 
 impl Recovery {
     /// A recovery that begins now.
     pub(crate) fn begin(cluster: Id, at: Timestamp, (index, term): (u64, u64)) -> Self {
-        Self { format: document::FORMAT, cluster, at, index, term }
+        Self { format: document::FORMAT, cluster, at, index, term, restore: None }
+    }
+
+    /// The same for a state that comes from a backup.
+    pub(crate) fn restoring(self, restore: Restore) -> Self {
+        Self { restore: Some(restore), ..self }
     }
 
     /// Reads it from the node's folder; `None` if none is under way.

@@ -22,6 +22,8 @@ pub mod mounts;
 
 pub mod policy;
 
+pub mod restore;
+
 pub mod status;
 
 pub mod tools;
@@ -45,6 +47,7 @@ pub static ENGINE: Engine = Engine {
         policy::ENDPOINTS,
         init::ENDPOINTS,
         backup::ENDPOINTS,
+        restore::ENDPOINTS,
         generate_root::ENDPOINTS,
         metrics::ENDPOINTS,
         cluster::ENDPOINTS,

@@ -13,6 +13,7 @@ use crate::cluster::unseal::asker;
 use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Guard, Runs};
+use crate::core::pause;
 use crate::core::refusal::Refusal;
 use crate::peers::rows::{self, NodeRow};
 
@@ -168,6 +169,10 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     });
     if recovers {
         status["recovery_seal_type"] = json!("shamir");
+    }
+    if let Some(backup) = pause::paused_as_of(worker)? {
+        status["paused"] = json!(true);
+        status["restored_as_of"] = json!(Timestamp(0).plus_seconds(backup.seconds()).rfc3339());
     }
     if worker.app.config.seal.peer_unseal {
         let stands = match sealed {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::backup;
+use super::{backup, restore};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::output::cell;
@@ -23,6 +23,8 @@ pub(crate) enum Command {
 pub(crate) enum Snapshot {
     /// The same as `keyward operator backup`
     Save(backup::Backup),
+    /// Replace all data of an initialised single node by a backup
+    Restore(restore::Replace),
     /// Check a backup and show what it holds; needs no server and no key
     Inspect(backup::Inspect),
 }
@@ -35,6 +37,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     match command {
         Command::ListPeers => list_peers(session),
         Command::Snapshot(Snapshot::Save(arguments)) => backup::run(session, arguments),
+        Command::Snapshot(Snapshot::Restore(arguments)) => restore::replace(session, arguments),
         Command::Snapshot(Snapshot::Inspect(arguments)) => backup::inspect(session, arguments),
     }
 }

@@ -17,6 +17,7 @@ use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::endpoint::Reply;
 use crate::core::mounts::Mount;
+use crate::core::pause;
 use crate::core::provider::elsewhere;
 use crate::core::provider::{Allowed, Elsewhere, Provider, Settled};
 use crate::core::record::Receipt;
@@ -72,6 +73,8 @@ pub(super) fn provider(worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Pro
 
 fn remote(worker: &Worker, mount: &Mount) -> Result<Arc<Remote>, Refusal> {
     worker.app.stores.get(worker, mount, |settings| {
+        // A restore drops what is kept, so every use comes here during the pause.
+        pause::refuse(worker)?;
         // They worked when they were set; `strict` may have come since.
         let vault = connect(worker, &Settings::decode(&settings)?)
             .map_err(|_| Fault::Unavailable("its settings do not work any more: `keyward secrets store` says why"))?;
@@ -195,7 +198,7 @@ impl Provider for Store {
 
 /// Keeps the sessions at all stores while nobody needs them: a token that somebody made for Keyward would end for good.
 pub async fn keep_sessions(worker: &Worker) -> Result<(), Refusal> {
-    if worker.app.barrier.is_sealed() {
+    if worker.app.barrier.is_sealed() || pause::is_paused(worker)? {
         return Ok(());
     }
     let mounts = Arc::clone(&worker.tables()?.mounts);
@@ -218,6 +221,7 @@ async fn settle(
     kinds: [&'static str; 2],
 ) -> Result<Settled, Refusal> {
     let worker = context.worker;
+    pause::refuse(worker)?;
     let before = mount.map(|mount| Settings::decode(&elsewhere::settings(worker, mount)?)).transpose()?;
     let version = before.as_ref().map(|before| before.version);
     let mut settings = Settings::read(store, before)?;
@@ -255,6 +259,10 @@ async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::V
     let worker = context.worker;
     let settings = Settings::decode(&elsewhere::settings(worker, mount)?)?;
     let mut shown = settings.shown();
+    if pause::is_paused(worker)? {
+        shown["state"] = json!({ "ready": false, "error": "not asked before `keyward operator resume`" });
+        return Ok(shown);
+    }
     if let Err(fault) = connect(worker, &settings) {
         shown["state"] = json!({ "ready": false, "error": fault.to_string() });
         return Ok(shown);

@@ -36,7 +36,7 @@ const SECRETS_PER_COMMAND: usize = 256;
 /// Runs on the leader.
 pub async fn run(worker: Rc<Worker>, stop: Stop) {
     let mut works = Works::default();
-    repeat(worker, stop, "migrations", (On::Leader, EVERY), async |worker| works.turn(worker).await).await;
+    repeat(worker, stop, "migrations", (On::ResumedLeader, EVERY), async |worker| works.turn(worker).await).await;
 }
 
 /// What this node knows of unfinished migrations beside their rows.

@@ -1,0 +1,43 @@
+//! Sends a backup as the body of a request.
+
+use std::fs::File;
+use std::path::Path;
+
+use keyward_model::SecretBytes;
+use keyward_server::backup::{KEY_HEADER, MEDIA_TYPE};
+use zeroize::Zeroizing;
+
+use super::header::header;
+use super::{Answer, Client, Method, STREAM_MAX};
+use crate::error::CliError;
+
+impl Client {
+    /// `POST /v1/<path>` with the backup in `file` and the `keys` that open it. It is sent once.
+    ///
+    /// # Errors
+    /// As [`Client::put`]; the file cannot be read.
+    pub(crate) fn upload(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        file: &Path,
+        keys: &[SecretBytes],
+    ) -> Result<Answer, CliError> {
+        if self.extras.instead.is_some() {
+            return Err(CliError::Usage("a restore cannot be shown as a request or a policy; nothing was sent".into()));
+        }
+        let url = self.url(Method::Post, path, query)?;
+        let mut headers = self.credentials("POST", &url)?;
+        if !keys.is_empty() {
+            let keys = Zeroizing::new(keys.iter().map(|key| hex::encode(key.expose())).collect::<Vec<_>>());
+            let mut value = header(&Zeroizing::new(keys.join(",")), "the key")?;
+            value.set_sensitive(true);
+            headers.insert(KEY_HEADER, value);
+        }
+        let body = File::open(file).map_err(|error| CliError::file(file, "cannot read", &error))?;
+        let request = self.http.post(url).headers(headers).header("content-type", MEDIA_TYPE).timeout(STREAM_MAX);
+        let response = request.body(body).send().map_err(|error| self.unreachable(&error))?;
+        self.read(response, Method::Post, path)?
+            .ok_or_else(|| CliError::Refused(self.refusal(404, Method::Post, path, Vec::new(), None)))
+    }
+}

@@ -1,0 +1,167 @@
+//! `operator restore` and `operator resume`.
+
+mod secrets;
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use keyward_model::SecretBytes;
+use keyward_server::backup::Summary;
+use serde_json::{Value, json};
+
+use super::backup::{self, SNAPSHOT, keys};
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::{Format, cell};
+
+/// What `status` and a restore say about the pause.
+pub(crate) const PAUSED: &str = "The cluster is paused: it serves its own data, but calls no other store, rotates nothing and makes no \
+                                 scheduled backups.\nOnce the cluster that made the backup is stopped for good: keyward operator resume";
+
+/// What to restore, and with which key.
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    /// The backup
+    file: String,
+    /// A key file of the cluster that made the backup, or a file with its passphrase or with one share a line [default: the
+    /// node's own key file if it fits; else shares or the passphrase are asked for, or read from standard input]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Bring back only this secret or folder, as new versions in the running cluster
+    #[arg(long, value_name = "MOUNT/PATH")]
+    path: Option<String>,
+    /// Revoke all tokens of the backup, including root tokens
+    #[arg(long, conflicts_with = "path")]
+    revoke_tokens: bool,
+    /// Ask for no key; the holders of the shares run `keyward operator unseal` afterwards
+    #[arg(long, conflicts_with_all = ["path", "key_file"])]
+    unseal_later: bool,
+    /// Check and show what would be done, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A restore as `vault` does it.
+#[derive(Args, Debug)]
+pub(crate) struct Replace {
+    /// The backup
+    file: PathBuf,
+    /// Also take a backup that the node's keys do not open; the node is then unsealed with the keys of the backup
+    #[arg(long)]
+    force: bool,
+}
+
+/// Restores a backup, or a part of it.
+///
+/// # Errors
+/// The backup is not sound, no key opens it, or the server refuses.
+pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliError> {
+    let (file, began) = (Path::new(&arguments.file), Instant::now());
+    let summary = introduce(session, &arguments.file, file)?;
+    if let Some(path) = &arguments.path {
+        return secrets::run(session, arguments, file, &summary.manifest, path);
+    }
+    let client = session.client_with(None)?.plain();
+    let has_key = client.post("sys/restore/check", &json!(summary.manifest))?.body["key_file_opens"] == true;
+    let (keys, source): (Vec<SecretBytes>, String) = match arguments.key_file.as_deref() {
+        None if has_key => (Vec::new(), "The node's own key file opens it.".into()),
+        None if arguments.unseal_later => (Vec::new(), "No key is at hand: the node will be sealed.".into()),
+        None => (keys::ask(&summary.manifest, None)?, "What you gave opens it.".into()),
+        Some(key_file) => (keys::ask(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display())),
+    };
+    session.output.say(&source)?;
+    let mut document = backup::document(&arguments.file, &summary);
+    if arguments.dry_run {
+        return conclude(session, &document, "The node would take it. Nothing was changed.");
+    }
+    let flags = [("revoke_tokens", arguments.revoke_tokens), ("unseal_later", arguments.unseal_later)];
+    let query: Vec<_> = flags.iter().filter(|(_, set)| *set).map(|(name, _)| (*name, "true")).collect();
+    let done = client.upload("sys/restore", &query, file, &keys).inspect_err(|error| {
+        if matches!(error, CliError::Unreachable(_)) {
+            session.output.hint(
+                "The restore was interrupted; it takes effect whole or not at all.\n\
+                 Once the node runs, see `keyward status`: if it is not initialized, run this command again.",
+            );
+        }
+    })?;
+    let text = report(&done.body, arguments.revoke_tokens, began);
+    document["restored"] = done.body;
+    conclude(session, &document, &text)
+}
+
+/// Replaces the data of an initialised single node.
+///
+/// # Errors
+/// The backup is not sound, or the server refuses.
+pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), CliError> {
+    let (client, began) = (session.client()?.plain(), Instant::now());
+    let status = || Ok::<_, CliError>(client.get("sys/seal-status", &[])?.map_or(Value::Null, |answer| answer.body));
+    if status()?["initialized"] == false {
+        return Err(CliError::Usage(
+            "this node is not initialised, and need not be: use `keyward operator restore`".into(),
+        ));
+    }
+    introduce(session, &arguments.file.to_string_lossy(), &arguments.file)?;
+    client.upload(&format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" }), &[], &arguments.file, &[])?;
+    let status = status()?;
+    conclude(session, &status, &report(&status, false, began))
+}
+
+/// Ends the pause after a restore.
+///
+/// # Errors
+/// Refused.
+pub(crate) fn resume(session: &mut Session) -> Result<(), CliError> {
+    let data = session.client()?.plain().post("sys/resume", &json!({}))?.body["data"].take();
+    let text = if data["was_paused"] == true { "the cluster is resumed" } else { "the cluster was not paused" };
+    conclude(session, &data, text)
+}
+
+/// Checks the backup, and tells people what it holds.
+fn introduce(session: &mut Session, name: &str, file: &Path) -> Result<Summary, CliError> {
+    if name == "-" || file.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(CliError::Usage(format!(
+            "`{name}` is not a regular file; a backup is checked first and then read again"
+        )));
+    }
+    let summary = backup::check(file)?;
+    if is_for_people(session) {
+        backup::show(session, name, &summary)?;
+        session.output.text("\n")?;
+    }
+    Ok(summary)
+}
+
+/// What the operator has to know and to do after a restore.
+fn report(done: &Value, revoked: bool, began: Instant) -> String {
+    let identity = done["cluster_id"].as_str().map_or("a new cluster".into(), |id| format!("the new cluster {id}"));
+    let mut lines = vec![
+        format!("Restored in {:.1} s as {identity}.\n", began.elapsed().as_secs_f64()),
+        "Old nodes and join tokens are void. Add nodes with empty data folders: keyward operator join-token".to_owned(),
+    ];
+    lines.push(match (revoked, done["root_token"].as_str()) {
+        (false, _) => "Tokens and leases go on as of the backup: tokens that were revoked since then work again.\n\
+                       Revoke those again; a restore with -revoke-tokens ends all tokens."
+            .to_owned(),
+        (true, Some(token)) => format!("All tokens are revoked. The new root token is not shown again: {token}"),
+        (true, None) => "All tokens are revoked. For a root token: keyward operator generate-root".to_owned(),
+    });
+    if !done["new_key_file"].is_null() {
+        let path = cell(&done["new_key_file"]);
+        lines.push(format!("The node unseals by its own key file from now on. Copy it to a safe place: {path}"));
+    }
+    lines.push(PAUSED.to_owned());
+    if done["sealed"] == true {
+        lines.push("\nThe node is sealed. First, with the keys of the backup: keyward operator unseal".to_owned());
+    }
+    lines.join("\n")
+}
+
+fn conclude(session: &mut Session, document: &Value, text: &str) -> Result<(), CliError> {
+    if is_for_people(session) { session.output.say(text) } else { session.output.document(document) }
+}
+
+fn is_for_people(session: &Session) -> bool {
+    session.output.format() == Format::Table && session.output.field().is_none()
+}

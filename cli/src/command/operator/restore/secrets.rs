@@ -1,0 +1,45 @@
+//! `operator restore -path`: one secret or folder from a backup.
+
+use std::path::Path;
+
+use keyward_server::backup::Manifest;
+use serde_json::Value;
+
+use super::{Restore, keys};
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::cell;
+
+/// Sends the backup, and shows what became of each secret.
+pub(super) fn run(
+    session: &mut Session,
+    arguments: &Restore,
+    file: &Path,
+    manifest: &Manifest,
+    path: &str,
+) -> Result<(), CliError> {
+    let keys = arguments.key_file.as_deref().map(|key_file| keys::ask(manifest, Some(key_file))).transpose()?;
+    let query = [("path", path), ("dry_run", if arguments.dry_run { "true" } else { "false" })];
+    let answer = session.client()?.plain().upload("sys/restore/secrets", &query, file, &keys.unwrap_or_default())?;
+    let data = &answer.body["data"];
+    let word = |result: &str| if arguments.dry_run && result == "restored" { "to restore" } else { result }.to_owned();
+    let row = |secret: &Value| {
+        let detail = match (secret["version"].as_u64(), secret["reason"].as_str()) {
+            (Some(version), _) => format!(" as version {version}"),
+            (_, Some(reason)) => format!(": {reason}"),
+            _ => String::new(),
+        };
+        vec![cell(&secret["path"]), word(&cell(&secret["result"])) + &detail]
+    };
+    let rows: Vec<_> = data["secrets"].as_array().into_iter().flatten().map(row).collect();
+    session.output.rows(data, &["Secret", "Result"], &rows)?;
+    let count = |result: &str| Some(format!("{} {}", data["counts"][result].as_u64()?, word(result)));
+    let counts: Vec<_> =
+        ["restored", "unchanged", "skipped", "denied", "failed"].into_iter().filter_map(count).collect();
+    let ending = if arguments.dry_run { "; nothing was changed" } else { "" };
+    session.output.hint(&format!("\n{}{ending}", counts.join(", ")));
+    if count("denied").is_some() {
+        session.output.hint("the token needs `read` on each secret, and `create` or `update`");
+    }
+    count("denied").or_else(|| count("failed")).map_or(Ok(()), |_| Err(CliError::Quiet(2)))
+}
