@@ -14,7 +14,7 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
     let mut seen_s = worker.app.barrier.now().seconds(); // the start saw to it
     repeat(worker, stop, "certificate", (On::EveryNode, EVERY), async |worker| {
         let now_s = worker.app.barrier.now().seconds();
-        let Some(tls) = worker.app.tls.as_ref().filter(|_| now_s - seen_s >= LOOK_EVERY_S) else { return Ok(()) };
+        let Some(tls) = worker.app.tls.as_ref().filter(|_| is_time(seen_s, now_s)) else { return Ok(()) };
         seen_s = now_s;
         match tls.renew_if_due(now_s) {
             Ok(true) => tracing::info!("the certificate was renewed"),
@@ -24,4 +24,19 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
         Ok(())
     })
     .await;
+}
+
+/// Also when the clock went back: a certificate that was issued while it was ahead is not valid yet.
+fn is_time(seen_s: i64, now_s: i64) -> bool {
+    !(0..LOOK_EVERY_S).contains(&(now_s - seen_s))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_certificate_is_checked_daily_and_when_the_clock_goes_back() {
+        assert_eq!([-1, 0, 86_399, 86_400].map(|passed_s| is_time(7, 7 + passed_s)), [true, false, false, true]);
+    }
 }
