@@ -77,7 +77,9 @@ pub fn integrity(error: CryptoError) -> StateError {
     let detail = format!("integrity: {error}");
     // The others say something of the keys: a keyring that was rotated a moment ago may not be the one at hand.
     match error {
-        CryptoError::Integrity | CryptoError::Malformed => StateError::Damaged(detail.into()),
+        CryptoError::Integrity | CryptoError::Malformed | CryptoError::UnknownSuite(_) => {
+            StateError::Damaged(detail.into())
+        }
         _ => StateError::internal(detail),
     }
 }
@@ -95,5 +97,16 @@ pub(crate) fn submit(error: &SubmitError) -> StateError {
         SubmitError::TooLarge { bytes, bytes_max } => StateError::TooLarge { bytes: *bytes, bytes_max: *bytes_max },
         SubmitError::Stopped => StateError::Busy("the node is stopping: nothing was written".into()),
         SubmitError::Unknown => StateError::OutcomeUnknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overwritten_header_counts_as_damage() {
+        assert!(matches!(integrity(CryptoError::UnknownSuite(0x58)), StateError::Damaged(_)));
+        assert!(matches!(integrity(CryptoError::UnknownEpoch(2)), StateError::Internal(_)));
     }
 }
