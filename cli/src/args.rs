@@ -11,8 +11,8 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::bench;
 use crate::command::{
-    alias, audit, auth, authz, completion, generic, grant, kv, lease, login, migrate, operator, path_help, policy,
-    print, secrets, server, status, token, watch,
+    alias, audit, auth, authz, completion, doctor, generic, grant, kv, lease, login, migrate, operator, path_help,
+    policy, print, secrets, server, status, token, watch,
 };
 use crate::output::Format;
 
@@ -102,6 +102,8 @@ pub(crate) enum Command {
     Server(server::Arguments),
     /// Show whether the server is initialised and unsealed (exit code 2 when sealed)
     Status(status::Arguments),
+    /// Check this machine, the server and its cluster, and say what to do
+    Doctor(doctor::Arguments),
     /// Get a token and keep it for the commands that follow
     Login(login::Arguments),
     /// Versioned secrets: put, get, patch, delete, undelete, destroy, list, …
@@ -157,21 +159,22 @@ pub(crate) enum Command {
     /// The server that does nothing but answer, for `bench`
     #[command(hide = true)]
     BenchResponder(bench::responder::Arguments),
-    /// Print the token that commands send
+    /// Print the token that commands send, or the authority that they trust
     #[command(subcommand)]
     Print(print::Command),
     /// Show what the server says about a path
     PathHelp(path_help::Arguments),
     /// Write a completion script for a shell
     Completion(completion::Arguments),
-    /// Show the version
+    /// Show the version, and the data formats that it knows
     Version,
 }
 
 /// The last words of commands that only read, and of the one that tries a token.
-const READS: [&str; 19] = [
+const READS: [&str; 20] = [
     "capabilities",
     "check",
+    "doctor",
     "explain",
     "get",
     "heads",

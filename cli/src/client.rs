@@ -54,7 +54,7 @@ pub(crate) struct Target {
 }
 
 /// What people add to that for the commands they run. Requests of our own go without.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Extras {
     /// Headers of their own, `name=value`.
     pub(crate) headers: Vec<String>,
@@ -199,6 +199,24 @@ impl Client {
         let (http, extra, base) = (self.http.clone(), self.extra.clone(), self.base.clone());
         let (token, sender) = (self.token.clone(), self.sender.clone());
         Self { http, extra, again_max: self.again_max, token, sender, target, extras, base, wrap_ttl: None }
+    }
+
+    /// The same client for another node of the cluster: same token, same authorities.
+    ///
+    /// # Errors
+    /// As [`Client::with`].
+    pub(crate) fn at(&self, address: Found) -> Result<Self, CliError> {
+        let own = &*self.target;
+        let target = Target {
+            address,
+            trust: own.trust.clone(),
+            identity: own.identity.clone(),
+            token: own.token.as_ref().map(|token| Secret::new(token.expose().clone())),
+            namespace: own.namespace.clone(),
+            wrap_ttl: None,
+            timeout: own.timeout,
+        };
+        Self::with(target, Extras::clone(&self.extras))
     }
 
     /// The same client, whose requests prove this key.

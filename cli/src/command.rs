@@ -6,6 +6,10 @@ mod mount;
 
 pub(crate) mod status;
 
+pub(crate) mod doctor;
+
+mod version;
+
 pub(crate) mod login;
 
 pub(crate) mod kv;
@@ -62,6 +66,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
     match command {
         Command::Server(arguments) => server::run(&session.env, arguments),
         Command::Status(arguments) => status::run(session, &arguments),
+        Command::Doctor(arguments) => doctor::run(session, &arguments),
         Command::Login(arguments) => login::run(session, &arguments),
         Command::Kv(command) => kv::run(session, command),
         Command::Alias(command) => alias::run(session, &command),
@@ -86,7 +91,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Print(command) => print::run(session, &command),
         Command::PathHelp(arguments) => path_help::run(session, &arguments),
         Command::Completion(arguments) => completion::run(session, &arguments),
-        Command::Version => session.output.text(concat!("keyward ", env!("CARGO_PKG_VERSION"), "\n")),
+        Command::Version => version::run(session),
     }
 }
 

@@ -1,5 +1,7 @@
 //! What the environment says: `KEYWARD_…` first, then `BAO_…`, then `VAULT_…`, so that habits and scripts keep working.
 
+mod local;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -10,6 +12,7 @@ use std::path::{Path, PathBuf};
 use keyward_model::Secret;
 use reqwest::Url;
 
+pub(crate) use self::local::LocalServer;
 use crate::error::CliError;
 
 /// Where a client looks when nothing says otherwise.
@@ -18,37 +21,13 @@ pub(crate) const DEFAULT_ADDRESS: &str = "https://127.0.0.1:8200";
 const PREFIXES: [&str; 3] = ["KEYWARD_", "BAO_", "VAULT_"];
 const TOKEN_FILE: &str = ".keyward-token";
 const FOREIGN_TOKEN_FILE: &str = ".vault-token";
-const LOCAL_SERVER_FILE: &str = ".keyward-server";
-
-/// Servers that are remembered beside the last one: a cluster to try has three nodes on one machine.
-const EARLIER_MAX: usize = 15;
-
-/// Where a server of the same user on this machine is, and whose certificates to believe there. The server leaves it
-/// in the home directory when it starts, so that clients find it without being told.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct LocalServer {
-    /// Its address.
-    pub(crate) address: String,
-    /// The certificate of its own authority.
-    pub(crate) ca: Option<PathBuf>,
-    /// The key file that opens it.
-    pub(crate) key_file: Option<PathBuf>,
-}
-
-/// What the file in the home directory holds.
-#[derive(serde::Serialize, serde::Deserialize)]
-struct LocalServers {
-    #[serde(flatten)]
-    last: LocalServer,
-    /// Those started before it at other addresses, the newest first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    earlier: Vec<LocalServer>,
-}
 
 /// The variables that matter here, read once in `main`.
 pub(crate) struct Environment {
     variables: BTreeMap<String, String>,
     home: Option<PathBuf>,
+    /// The server whose configuration the command was given.
+    named: Option<LocalServer>,
 }
 
 /// A token, with the name of where it came from.
@@ -72,7 +51,7 @@ impl Environment {
     /// Keeps those of `variables` that start with one of our prefixes, and `HOME`. What is no text stays in a form that
     /// no use accepts: to leave it out would let another variable take its place.
     pub(crate) fn from_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
-        let mut known = Self { variables: BTreeMap::new(), home: None };
+        let mut known = Self { variables: BTreeMap::new(), home: None, named: None };
         for (name, value) in variables {
             let Ok(name) = name.into_string() else { continue };
             if name == "HOME" {
@@ -172,38 +151,6 @@ impl Environment {
             }
         }
     }
-
-    /// The server that was last started by this user on this machine.
-    pub(crate) fn local_server(&self) -> Option<LocalServer> {
-        self.local_servers().map(|known| known.last)
-    }
-
-    /// The server of this user on this machine that answers at `address`.
-    pub(crate) fn local_server_at(&self, address: &Url) -> Option<LocalServer> {
-        let LocalServers { last, earlier } = self.local_servers()?;
-        let known = std::iter::once(last).chain(earlier);
-        let at = known.filter_map(|server| Some((distance(&server, address)?, server)));
-        at.min_by_key(|(distance, _)| *distance).map(|(_, server)| server)
-    }
-
-    /// Leaves word of a server that runs here. Best effort: without a home directory clients must be told.
-    pub(crate) fn leave_local_server(&self, server: &LocalServer) {
-        let Some(home) = &self.home else { return };
-        let before =
-            self.local_servers().into_iter().flat_map(|known| std::iter::once(known.last).chain(known.earlier));
-        let is_other =
-            |known: &LocalServer| known.address != server.address && known.ca.as_ref().is_none_or(|ca| ca.exists());
-        let known = LocalServers { last: server.clone(), earlier: before.filter(is_other).take(EARLIER_MAX).collect() };
-        let Ok(text) = serde_json::to_string(&known) else { return };
-        let path = home.join(LOCAL_SERVER_FILE);
-        let written = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
-        written.and_then(|mut file| file.write_all(text.as_bytes())).ok();
-    }
-
-    fn local_servers(&self) -> Option<LocalServers> {
-        let text = fs::read_to_string(self.home.as_ref()?.join(LOCAL_SERVER_FILE)).ok()?;
-        serde_json::from_str(&text).ok()
-    }
 }
 
 /// Whether a token file that cannot be read is as good as not there.
@@ -212,22 +159,6 @@ const fn is_absent(kind: io::ErrorKind) -> bool {
     // Another user's home, which `HOME` names under `sudo -E`; `/dev/null`, the home of many a service; the folder that Docker
     // makes where a file is to be mounted that is not there.
     matches!(kind, NotFound | PermissionDenied | NotADirectory | IsADirectory)
-}
-
-/// How well `address` names `server`, 0 for its own address; `None` if it does not lead there. One port of this machine is
-/// one server, by whatever name of the loopback interface it is reached, unless another server is known to be nearer: the
-/// name that others use may be that of a proxy, whose port is not the server's.
-fn distance(server: &LocalServer, address: &Url) -> Option<u8> {
-    let known = server.address.parse::<Url>().ok()?;
-    if known.scheme() != address.scheme() || known.port_or_known_default() != address.port_or_known_default() {
-        return None;
-    }
-    match (is_loopback(&known), is_loopback(address)) {
-        _ if known.host_str() == address.host_str() => Some(0),
-        (true, true) => Some(1),
-        (false, true) => Some(2),
-        (_, false) => None,
-    }
 }
 
 /// Whether an address is one of this machine's own.
@@ -328,7 +259,7 @@ mod tests {
         let environment = environment(&[("HOME", home.path().to_str().unwrap())]);
         let address = |host: &str| format!("https://{host}:8200");
         for host in ["127.0.0.2", "127.0.0.1", "keyward.example"] {
-            environment.leave_local_server(&LocalServer { address: address(host), ca: None, key_file: None });
+            environment.leave_local_server(&LocalServer { address: address(host), ..LocalServer::default() });
         }
         for (asked, found) in [
             ("127.0.0.1", "127.0.0.1"),
@@ -348,7 +279,7 @@ mod tests {
         let server = |name: &str, address: &str| {
             let ca = home.path().join(name);
             fs::write(&ca, "").unwrap();
-            LocalServer { address: address.into(), ca: Some(ca), key_file: None }
+            LocalServer { address: address.into(), ca: Some(ca), ..LocalServer::default() }
         };
         let (one, two) = (server("1", "https://127.0.0.1:8200"), server("2", "https://node.example:8210"));
         environment.leave_local_server(&one);
@@ -371,7 +302,7 @@ mod tests {
         fs::remove_file(home.path().join("1")).unwrap();
         environment.leave_local_server(&two);
         assert_eq!(at("https://127.0.0.1:8200"), None, "its authority is gone");
-        fs::write(home.path().join(LOCAL_SERVER_FILE), r#"{"address":"https://127.0.0.1:1","ca":null}"#).unwrap();
+        fs::write(home.path().join(".keyward-server"), r#"{"address":"https://127.0.0.1:1","ca":null}"#).unwrap();
         assert_eq!(environment.local_server().unwrap().address, "https://127.0.0.1:1", "as older servers write it");
     }
 }

@@ -51,6 +51,7 @@ fn main() -> ExitCode {
             let code = match (refusal.use_stderr(), arguments.get(1).map(String::as_str)) {
                 (false, _) => 0,
                 (true, Some("audit")) => command::audit::USAGE,
+                (true, Some("doctor")) => command::doctor::USAGE,
                 (true, _) => 1,
             };
             refusal.print().ok();

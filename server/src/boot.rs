@@ -57,7 +57,7 @@ pub use crate::boot::unseal::{kind_in_folder, unseal_by_key_file};
 
 /// Free space below which writes are refused: what the state database, its write-ahead log and a checkpoint may still
 /// need for the writes that are under way. Should that not do, they wait for space.
-const RESERVE_BYTES: u64 = 192 << 20;
+pub const RESERVE_BYTES: u64 = 192 << 20;
 /// The same for a development server, whose disk may be as small as 64 MiB of memory.
 const DEV_RESERVE_BYTES: u64 = 8 << 20;
 /// Size of the Raft log above which the state is made durable and the log before it let go.

@@ -78,6 +78,27 @@ pub fn open_to_others(path: &Path) -> Option<String> {
     Some(format!("{path}: others may {what} this key (mode {:04o}): chmod g-w,o= {path}", mode & 0o7777))
 }
 
+/// The space of a file system, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Space {
+    /// What an unprivileged user can still write.
+    pub free: u64,
+    /// The whole.
+    pub size: u64,
+}
+
+/// The space of the file system that `path` is on.
+///
+/// # Errors
+/// The path does not exist, or cannot be reached.
+pub fn space(path: &Path) -> io::Result<Space> {
+    let found = rustix::fs::statvfs(path)?;
+    Ok(Space {
+        free: found.f_bavail.saturating_mul(found.f_frsize),
+        size: found.f_blocks.saturating_mul(found.f_frsize),
+    })
+}
+
 /// Where the new content is until it is whole.
 fn beside(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();

@@ -8,7 +8,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Secrets", &["kv", "alias", "grant", "unwrap", "watch"]),
     ("Who may do what", &["login", "token", "policy", "authz", "auth", "lease", "print"]),
-    ("The server", &["server", "status", "secrets", "migrate", "operator", "audit", "bench"]),
+    ("The server", &["server", "status", "doctor", "secrets", "migrate", "operator", "audit", "bench"]),
     ("Any path of the API", &["read", "write", "list", "delete", "path-help"]),
     ("This program", &["completion", "version"]),
 ];

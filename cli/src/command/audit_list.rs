@@ -47,9 +47,8 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
     let headers = ["Path", "Type", "Description", "Replication", "Options"];
     session.output.rows(&devices, &headers[..if arguments.detailed { 5 } else { 3 }], &rows)?;
     if is_own && session.output.format() == Format::Table {
-        let here = session.env.local_server_at(client.base()).and_then(|server| server.ca);
-        // The authority's certificate is in `tls/`, beside `audit/`.
-        let here = here.and_then(|ca| Some(ca.parent()?.parent()?.join("audit"))).filter(|folder| folder.is_dir());
+        let here = session.env.local_server_at(client.base()).and_then(|server| server.data);
+        let here = here.map(|data| data.join("audit")).filter(|folder| folder.is_dir());
         let place = here.map_or_else(
             || "the folder `audit` of each node's data folder".to_owned(),
             |folder| folder.display().to_string(),

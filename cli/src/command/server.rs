@@ -2,8 +2,10 @@
 
 mod dev_secrets;
 
+mod systemd;
+
 use std::io::Write as _;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -106,7 +108,7 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
         }
         let running = boot::start(config, Some(&dev)).map_err(failed)?;
         let Some(secrets) = secrets else { return until_stopped(running, greet_dev) };
-        if let Err(error) = secrets.mount(&running, here(&running).address) {
+        if let Err(error) = secrets.mount(&running, LocalServer::of(&running.app.config).address) {
             running.stop();
             return Err(error);
         }
@@ -126,7 +128,7 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     }
     let running = boot::start(config, None).map_err(failed)?;
     // Clients of the same user on this machine find the server without being told.
-    let here = here(&running);
+    let here = LocalServer::of(&running.app.config);
     if let Some(address) = &running.app.config.cluster.api_address {
         environment.leave_local_server(&LocalServer { address: address.clone(), ..here.clone() });
     }
@@ -311,6 +313,7 @@ async fn signals(running: &Running, greet: fn(&Running)) -> io::Result<()> {
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?);
     let mut failure = running.failure();
     greet(running);
+    systemd::notify_ready();
     loop {
         tokio::select! {
             _ = terminate.recv() => return Ok(()),
@@ -344,7 +347,7 @@ fn greet(running: &Running) {
     let data = &app.config.data;
     let mut text = format!("Keyward {} listens on {}\nData: {}\n", build::VERSION, app.address(), data.display());
     text += &format!("Audit key: {}\n", app.audit_key());
-    let here = here(running);
+    let here = LocalServer::of(&app.config);
     if let Some(ca) = &here.ca {
         text += &format!("Certificate authority for clients: {}\n", ca.display());
     }
@@ -375,31 +378,6 @@ fn first_steps(here: &LocalServer, seal: SealKind) -> String {
          \x20 keyward kv get secret/app\n",
         here.address
     )
-}
-
-/// How clients on this machine reach the server. The name that others use may mean nothing here, or lead to a proxy; only
-/// a certificate of one's own may be for that name alone.
-fn here(running: &Running) -> LocalServer {
-    let config = &running.app.config;
-    let listens = config.listen.address;
-    let address = if config.cluster.api_address.is_some() && config.listen.tls == Tls::Files {
-        running.app.address()
-    } else {
-        let ip = match listens.ip() {
-            // Every address is none that one can ask, and no certificate is for it.
-            ip if ip.is_unspecified() && ip.is_ipv4() => Ipv4Addr::LOCALHOST.into(),
-            ip if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            ip => ip,
-        };
-        let scheme = if running.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{}", SocketAddr::new(ip, listens.port()))
-    };
-    let ca = (config.listen.tls == Tls::LocalCa).then(|| config.data.join("tls").join("ca.pem"));
-    LocalServer {
-        address,
-        ca: ca.map(|path| fs::canonicalize(&path).unwrap_or(path)),
-        key_file: std::path::absolute(config.key_file()).ok(),
-    }
 }
 
 /// Tells people something of a server that runs: on standard output, unless that has the records of the audit.

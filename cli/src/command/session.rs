@@ -69,19 +69,28 @@ impl Session {
         self.connect(token, None)
     }
 
+    /// The server's address: from a flag, a variable, a server on this machine, or the default.
+    pub(crate) fn address(&self) -> Found {
+        let Self { env, global, .. } = self;
+        let local = || {
+            let local = env.local_server()?;
+            let origin = match local.config {
+                Some(_) => local.origin(),
+                None => format!("the server last started here ({})", local.origin()),
+            };
+            Some(Found { value: local.address, origin })
+        };
+        let default = || Found { value: DEFAULT_ADDRESS.into(), origin: "the default".into() };
+        env.choose(global.address.as_deref(), "--address", "ADDR").or_else(local).unwrap_or_else(default)
+    }
+
     fn connect(&self, token: Option<Secret<String>>, token_origin: Option<String>) -> Result<Client, CliError> {
         let Self { env, global, .. } = self;
         let value = |given: &Option<String>, flag: &str, name: &str| {
             env.choose(given.as_deref(), flag, name).map(|found| found.value)
         };
-        let local = || {
-            let origin = "the server last started here (~/.keyward-server)".into();
-            env.local_server().map(|local| Found { value: local.address, origin })
-        };
-        let default = || Found { value: DEFAULT_ADDRESS.into(), origin: "the default".into() };
-        let told = env.choose(global.address.as_deref(), "--address", "ADDR");
-        let is_told = told.is_some();
-        let address = told.or_else(local).unwrap_or_else(default);
+        let address = self.address();
+        let is_told = global.address.is_some() || env.find("ADDR").is_some();
         let (trust, authority) = self.trust(&address, is_told)?;
         let certificate = value(&global.client_cert, "--client-cert", "CLIENT_CERT");
         let key = value(&global.client_key, "--client-key", "CLIENT_KEY");
@@ -120,8 +129,9 @@ impl Session {
     /// listen by now, so what the machine trusts counts, too.
     fn trust(&self, address: &Found, is_told: bool) -> Result<(Trust, Authority), CliError> {
         let Self { env, global, .. } = self;
-        let own = parse_address(address).ok().and_then(|url| env.local_server_at(&url)).and_then(|server| server.ca);
-        let own = own.filter(|path| path.exists()).map(|path| path.display().to_string());
+        let local = parse_address(address).ok().and_then(|url| env.local_server_at(&url)).unwrap_or_default();
+        let origin = local.origin();
+        let own = local.ca.filter(|path| path.exists()).map(|path| path.display().to_string());
         let looked = |looked_at: String| Authority { looked_at, to_use: own.clone() };
         let named = |found: &Found| -> Result<Authority, CliError> {
             let what = format!("cannot read the authority that {} names,", found.origin);
@@ -142,11 +152,11 @@ impl Session {
         }
         Ok(match own {
             Some(path) if is_told => {
-                let looked_at = format!("{path} (from ~/.keyward-server), and the authorities that this machine knows");
+                let looked_at = format!("{path} (from {origin}), and the authorities that this machine knows");
                 (Trust::FileOrSystem(path), Authority { looked_at, to_use: None })
             }
             Some(path) => {
-                let looked_at = format!("{path} (from ~/.keyward-server)");
+                let looked_at = format!("{path} (from {origin})");
                 (Trust::File(path), Authority { looked_at, to_use: None })
             }
             None => (Trust::System, looked("the authorities that this machine knows".into())),

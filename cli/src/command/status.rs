@@ -71,6 +71,9 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     row("Paused", &status["paused"]);
     row("Restored As Of", &status["restored_as_of"]);
     row("Version", &status["version"]);
+    row("Keyward Version", &status["keyward_version"]);
+    row("Data Format In Use", &status["keyward_formats"]["in_use"]);
+    row("Data Formats Known", &json!(status["keyward_formats"]["known"].as_u64().map(|known| format!("1 to {known}"))));
     row("Storage Type", &status["storage_type"]);
     row("Cluster Name", &status["cluster_name"]);
     row("Cluster ID", &status["cluster_id"]);

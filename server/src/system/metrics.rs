@@ -94,6 +94,7 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     let mut page = Page(Registry::with_prefix(PREFIX));
     page.node(app, &status);
     page.log(&status);
+    page.disk(app);
     page.members(worker, &status);
     page.traffic(app);
     page.limits(app);
@@ -148,6 +149,13 @@ impl Page {
         self.0.register_with_unit("log_flush", help, Unit::Seconds, flush);
         self.level("commands_waiting", "Commands that wait to be proposed", status.waiting);
         self.level("disk_full", "Whether writes are refused for want of space", u64::from(status.disk_full));
+    }
+
+    fn disk(&mut self, app: &App) {
+        let Ok(space) = crate::files::space(&app.config.data) else { return };
+        let (free, size) = (ConstGauge::new(space.free), ConstGauge::new(space.size));
+        self.0.register_with_unit("disk_free", "Free space of the data folder's file system", Unit::Bytes, free);
+        self.0.register_with_unit("disk_size", "Size of the data folder's file system", Unit::Bytes, size);
     }
 
     /// The others, as the leader sees them; also one that lost its majority, since it is they who are silent.

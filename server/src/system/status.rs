@@ -165,6 +165,8 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
         "migration": false,
         "recovery_seal": recovers,
         "storage_type": "raft",
+        // The format in use is in an encrypted row: a sealed node does not know it.
+        "keyward_formats": { "known": build::FORMAT, "in_use": worker.tables().ok().map(|tables| tables.format) },
         "keyward_version": build::VERSION,
     });
     if recovers {

@@ -1,0 +1,86 @@
+//! `doctor`: checks this machine, the server and its cluster. It only reads.
+//!
+//! `survey` asks the nodes. `node`, `cluster` and `backups` judge the answers, `machine` the local files; `report` prints.
+
+mod report;
+
+mod survey;
+
+mod node;
+
+mod cluster;
+
+mod backups;
+
+mod machine;
+
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use self::machine::Machine;
+use self::report::Report;
+use self::survey::Survey;
+use super::Session;
+use crate::error::CliError;
+
+/// The exit code if the checks could not be run. Monitoring plugins use 0 to 3 in the same way.
+pub(crate) const USAGE: u8 = 3;
+
+/// Time for one request, unless the user sets another: longer than a node waits for a leader.
+const TIMEOUT: &str = "5s";
+
+/// Where the server's files are.
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Exit code: 0 healthy, 1 warnings, 2 failures, 3 the checks could not be run.")]
+pub(crate) struct Arguments {
+    /// The server's configuration [default: /etc/keyward/keyward.toml, if that server is asked]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The server's data folder [default: as configured, or that of the server last started here]
+    #[arg(long, value_name = "FOLDER")]
+    data: Option<PathBuf>,
+}
+
+/// Runs all checks that are possible, and prints the findings.
+///
+/// # Errors
+/// The exit code, unless everything is healthy.
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
+    let code = examine(session, arguments).unwrap_or_else(|error| {
+        session.output.hint(error.explain().trim_end());
+        USAGE
+    });
+    if code == 0 { Ok(()) } else { Err(CliError::Quiet(code)) }
+}
+
+fn examine(session: &mut Session, arguments: &Arguments) -> Result<u8, CliError> {
+    if let Some(file) = &arguments.config {
+        session.env.name_local_server(file);
+    }
+    if session.env.find("CLIENT_TIMEOUT").is_none() {
+        session.global.timeout.get_or_insert_with(|| TIMEOUT.into());
+    }
+    let address = session.address();
+    let local = session.env.local_server_at(&crate::client::parse_address(&address)?);
+    let survey = match session.client() {
+        Ok(client) => Survey::take(&client.plain()),
+        // A missing CA file may be the very fault: the other files can still be checked.
+        Err(error @ CliError::Local(_)) => Survey::failed(&address.value, error),
+        Err(error) => return Err(error),
+    };
+    let mut report = Report::default();
+    judge(&survey, &mut report);
+    Machine::find(arguments, local).check(&survey, &mut report);
+    report.print(&mut session.output)?;
+    Ok(report.exit_code())
+}
+
+fn judge(survey: &Survey, report: &mut Report) {
+    for node in &survey.nodes {
+        node::check(node, report);
+    }
+    cluster::check(survey, report);
+    backups::check(&survey.backups, report);
+}

@@ -1,0 +1,214 @@
+//! Checks of the whole cluster: token, seals, leader, peers, lag, versions.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::node::{LOG, is_audit_failure};
+use super::report::{Check, Report, count, span, split};
+use super::survey::{Node, Survey};
+use crate::error::CliError;
+
+/// A member that is more log entries behind does not keep up.
+const LAG_MAX: u64 = 10_000;
+
+pub(super) fn check(survey: &Survey, report: &mut Report) {
+    unanswered(survey, report);
+    seals(survey, report);
+    leader(survey, report);
+    if !survey.members().is_empty() {
+        for member in survey.members() {
+            peer(survey, member, report);
+        }
+        quorum(survey, report);
+        lag(survey, report);
+    }
+    versions(survey, report);
+    if survey.nodes.iter().any(|node| node.seal["paused"] == true) {
+        let why = "it makes no scheduled backups and calls no other store";
+        let fix = "keyward operator resume    # once the original cluster is stopped for good";
+        report.warn(Check::Server, "restored from a backup, and still paused", why, fix).see("backup-and-recovery");
+    }
+    let reason = match () {
+        () if !survey.nodes.iter().any(Node::answers) => "no connection to the server",
+        () if !survey.nodes.iter().any(Node::is_unsealed) => "the server is sealed",
+        () if report.has(Check::Token) => "no token that may read them",
+        () if !survey.nodes.iter().any(Node::knows_leader) => "no node leads",
+        () => "the server does not report them",
+    };
+    use Check::{Backups, Certificates, Clock, Data, Disk, Lag, Leader, Peers, Rehearsal, Seal, Versions};
+    for check in [Seal, Leader, Peers, Lag, Clock, Disk, Data, Certificates, Versions, Backups, Rehearsal] {
+        report.skip(check, reason);
+    }
+}
+
+/// A request without an answer is a finding: a monitor whose token has expired must not report health.
+fn unanswered(survey: &Survey, report: &mut Report) {
+    let of_nodes = survey.nodes.iter().filter(|node| node.answers());
+    let of_nodes = of_nodes.filter_map(|node| Some((node.name.as_deref(), node.error.as_ref()?)));
+    let mut denied = BTreeSet::new();
+    let mut told = BTreeSet::new();
+    for (name, error) in of_nodes.chain(survey.errors.iter().map(|error| (None, error))) {
+        match error {
+            CliError::Refused(refusal) if matches!(refusal.status, 401 | 403) => {
+                denied.insert(refusal.path.as_str());
+            }
+            _ if is_audit_failure(error) && report.has(Check::Disk) => {}
+            _ if told.insert((name, split(error).0)) => {
+                let why = "the node reports its status, but fails other requests; its disk may hang";
+                report.fail(Check::Server, &split(error).0, why, LOG).on(name).see("incidents/README");
+            }
+            _ => {}
+        }
+    }
+    let what = if !survey.has_token && survey.nodes.iter().any(Node::is_unsealed) {
+        "there is no token".to_owned()
+    } else if !denied.is_empty() {
+        format!("the token is invalid, or may not read {}", Vec::from_iter(denied).join(", "))
+    } else {
+        return;
+    };
+    report.warn(Check::Token, &what, "the skipped checks may hide a failure", "keyward login").see("doctor");
+}
+
+fn seals(survey: &Survey, report: &mut Report) {
+    // Shares tolerate the loss of some of them; a key file or a passphrase does not.
+    if let Some([only]) = survey.seal["keyward_seals"].as_array().map(Vec::as_slice)
+        && only != "shamir"
+    {
+        let why = "if its key is lost, the data and all backups are lost";
+        report.warn(Check::Seal, "there is only one seal", why, "keyward operator seals add recovery").see("keys");
+    }
+    let list = |name: &str| survey.seals[name].as_array().into_iter().flatten();
+    for name in list("pending_key_files") {
+        let why = "a rekey is not finished until every node has its new key file";
+        report.warn(Check::Seal, "has no new key file yet", why, LOG).on(name.as_str()).see("keys");
+    }
+    if list("seals").any(|seal| seal["name"] == "previous") {
+        let (what, why) = ("the new keys of a rekey were never entered", "the old keys still open the data");
+        report.warn(Check::Seal, what, why, "keyward operator seals check").see("keys");
+    }
+}
+
+fn leader(survey: &Survey, report: &mut Report) {
+    let mut lost = survey.nodes.iter().filter(|node| node.is_unsealed() && !node.knows_leader());
+    let Some(knowing) = survey.nodes.iter().find(|node| node.knows_leader()) else {
+        if lost.next().is_some() {
+            let fix = "keyward operator members    # start or unseal those that cannot lead";
+            report.fail(Check::Leader, "no node leads", "reads and writes get 503", fix).see("incidents/no-leader");
+        }
+        return;
+    };
+    let named = survey.members().iter().find(|member| member["leader"] == true).map(|member| survey.name(member));
+    let leader = named.as_deref().or(knowing.leader["leader_address"].as_str()).unwrap_or_default();
+    if survey.nodes.iter().any(Node::is_unsealed) {
+        report.ok(Check::Leader, &format!("{leader} leads"));
+    }
+    for node in lost {
+        let fix = format!("keyward doctor -address={}", knowing.address);
+        let why = "it is cut off from the other nodes, and its clients get 503";
+        report.fail(Check::Leader, "knows no leader", why, &fix).on(node.name.as_deref()).see("incidents/no-leader");
+    }
+}
+
+/// Whether a member answered on the node port just now. Releases that do not ask have no `candidacy`.
+fn is_connected(member: &Value) -> bool {
+    let heard = member["leader"] == true || member["last_heard_ms"].as_u64().is_some_and(|ms| ms < 2000);
+    heard || member["candidacy"].is_string()
+}
+
+fn peer(survey: &Survey, member: &Value, report: &mut Report) {
+    let name = survey.name(member);
+    let node = survey.nodes.iter().find(|node| node.name.as_ref() == Some(&name));
+    let text = |field: &str| member[field].as_str().unwrap_or_default();
+    let (role, runs) = (text("role"), node.is_some_and(Node::answers));
+    let finding = if role != "voter" {
+        let fix = format!("keyward operator members    # if it stays so: keyward operator remove {name}");
+        report
+            .warn(Check::Peers, &format!("does not vote ({role})"), "it does not count for a majority", &fix)
+            .see("cluster")
+    } else if !is_connected(member) && runs {
+        let what = format!("runs, but is not reached at its node port {}", text("node_address"));
+        let why = "a firewall, a wrong cluster.advertise or a wrong clock keeps it from voting";
+        report.fail(Check::Peers, &what, why, &format!("{LOG}    # on {name}")).see("incidents/no-leader")
+    } else if !is_connected(member) {
+        let since = member["last_heard_ms"].as_u64().map(|ms| format!("; last heard {} ago", span(ms / 1000)));
+        let mut fix = format!("systemctl restart keyward    # on {name}");
+        if survey.cluster["leader"].is_string() {
+            fix += &format!("\nkeyward operator join-token -replace={name}    # if its machine or disk is lost");
+        }
+        let what = format!("does not answer{}", since.unwrap_or_default());
+        report.fail(Check::Peers, &what, "the cluster has one vote less", &fix).see("incidents/lost-node")
+    } else if !runs && survey.members().len() > 1 {
+        let what = format!("is in the cluster, but cannot be checked from here at {}", text("api_address"));
+        let why = "its seal, disk and certificates are unknown";
+        report.warn(Check::Peers, &what, why, &format!("keyward doctor    # on {name}")).see("doctor")
+    } else {
+        return;
+    };
+    finding.on(Some(&name));
+}
+
+fn quorum(survey: &Survey, report: &mut Report) {
+    let voters = survey.members().iter().filter(|member| member["role"] == "voter");
+    let (all, connected) = (voters.clone().count(), voters.filter(|member| is_connected(member)).count());
+    let what = format!("{connected} of {} connected", count(all as u64, "voter"));
+    let why = "one more failure stops reads and writes";
+    match survey.cluster["can_be_lost"].as_u64() {
+        _ if all == 1 => report.ok(Check::Peers, "a single node"),
+        // The node that was asked is cut off; its count says nothing about the others.
+        None if survey.nodes.iter().any(Node::knows_leader) => return,
+        _ if connected <= all / 2 => {
+            let fix = "systemctl start keyward    # on the missing nodes\n\
+                       keyward operator recover -check -data=FOLDER    # only if they are lost for good";
+            let why = format!("a leader needs {} votes", all / 2 + 1);
+            report.fail(Check::Peers, &format!("{what}: no quorum"), &why, fix).see("incidents/lost-quorum")
+        }
+        Some(0) => {
+            let fix = match all {
+                2 => "keyward operator join-token    # add a third node",
+                _ => "keyward operator members    # restart no node until all can lead",
+            };
+            report.warn(Check::Peers, &format!("{what}; none can be lost"), why, fix).see("cluster")
+        }
+        Some(spare) => report.ok(Check::Peers, &format!("{what}; {spare} can be lost")),
+        None => report.ok(Check::Peers, &what),
+    };
+}
+
+fn lag(survey: &Survey, report: &mut Report) {
+    let connected =
+        survey.members().iter().filter(|member| is_connected(member) && survey.cluster["leader"].is_string());
+    let lags: Vec<_> = connected.filter_map(|member| Some((member, member["lag"].as_u64()?))).collect();
+    for (member, lag) in lags.iter().filter(|(_, lag)| *lag > LAG_MAX) {
+        let (name, why) = (survey.name(member), "its reads are slow, and it cannot take over at once");
+        let fix = format!("iostat -x 1    # on {name}, if the lag does not shrink");
+        report.warn(Check::Lag, &format!("{lag} log entries behind"), why, &fix).on(Some(&name)).see("cluster");
+    }
+    if let Some(most) = lags.iter().map(|(_, lag)| *lag).max().filter(|most| *most <= LAG_MAX) {
+        report.ok(Check::Lag, &format!("at most {most} log entries"));
+    }
+}
+
+fn versions(survey: &Survey, report: &mut Report) {
+    let release = |node: &Node| {
+        let version = node.seal["keyward_version"].as_str()?;
+        Some(match node.seal["keyward_formats"]["known"].as_u64() {
+            Some(known) => format!("{version} (formats 1 to {known})"),
+            None => format!("{version} (an earlier build)"),
+        })
+    };
+    let releases: BTreeSet<String> = survey.nodes.iter().filter_map(release).collect();
+    if releases.len() > 1 {
+        let each = survey.nodes.iter().filter_map(|node| Some(format!("{} {}", node.name.as_ref()?, release(node)?)));
+        let what = format!("releases differ: {}", Vec::from_iter(each).join(", "));
+        let why = "each node answers by its own release, and new features wait for the last one";
+        report
+            .warn(Check::Versions, &what, why, "keyward operator formats    # upgrade the older nodes")
+            .see("upgrade");
+    } else if let Some(release) = releases.first() {
+        let in_use = survey.nodes.iter().find_map(|node| node.seal["keyward_formats"]["in_use"].as_u64());
+        let in_use = in_use.map(|format| format!("; format {format} is in use")).unwrap_or_default();
+        report.ok(Check::Versions, &format!("{release}{in_use}"));
+    }
+}

@@ -1,0 +1,222 @@
+//! Checks of the server's files on this machine. They need no running server, and take none of its locks.
+
+use std::fs::{self, Metadata};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use keyward_model::Clock as _;
+use keyward_server::clock::SystemClock;
+use keyward_server::config::{Config, SealKind};
+use keyward_server::key_file::{self, KeyFileError};
+use keyward_server::{boot, files};
+
+use super::report::{Check, Report, Status, split};
+use super::survey::Survey;
+use super::{Arguments, node};
+use crate::client::quoted;
+use crate::command::server::configuration;
+use crate::env::LocalServer;
+use crate::error::CliError;
+
+/// Levels of the data folder that are searched.
+const DEPTH_MAX: usize = 3;
+
+/// What is known of the server's files.
+pub(super) struct Machine(LocalServer);
+
+impl Machine {
+    /// Flags come before what is known of the `local` server at the address that is asked.
+    pub(super) fn find(arguments: &Arguments, local: Option<LocalServer>) -> Self {
+        let Arguments { config, data } = arguments;
+        let data = data.as_ref().and_then(|data| std::path::absolute(data).ok());
+        let local = local.filter(|local| config.is_none() && (data.is_none() || local.data == data));
+        Self(local.unwrap_or_else(|| LocalServer { config: config.clone(), data, ..LocalServer::default() }))
+    }
+
+    pub(super) fn check(&self, survey: &Survey, report: &mut Report) {
+        if self.0.config.is_none() && self.0.data.is_none() {
+            for check in [Check::Config, Check::Permissions] {
+                report.skip(check, "run this on the server's machine, with -config or -data");
+            }
+            return;
+        }
+        if self.0.is_service() {
+            service(survey, report);
+        }
+        let Some(config) = self.config(report) else {
+            return report.skip(Check::Permissions, "the configuration cannot be used");
+        };
+        self.key(&config, survey, report);
+        folder(&config.data, report);
+        let lacks_space = survey.nodes.iter().find(|node| node.is_entry && node.metric("disk_free_bytes").is_none());
+        if let (Some(entry), Ok(space)) = (lacks_space, files::space(&config.data)) {
+            node::space(space, None, report).on(entry.name.as_deref());
+        }
+    }
+
+    fn config(&self, report: &mut Report) -> Option<Config> {
+        let read = configuration(self.0.config.as_deref(), self.0.data.clone());
+        let Some(file) = &self.0.config else {
+            report.skip(Check::Config, "no file was named with -config");
+            return read.ok();
+        };
+        let fix = format!("keyward server check-config {}", shell(file));
+        let mut unusable = |error: &CliError| {
+            let (what, hints) = split(error);
+            report.fail(Check::Config, &what, "the server cannot start with it", &format!("{hints}{fix}"));
+        };
+        let config = read.inspect_err(&mut unusable).ok()?;
+        // The key file has a check of its own.
+        let mut without_key = config.clone();
+        without_key.seal.kind = SealKind::Shamir;
+        match boot::inspect(&without_key, SystemClock.now().seconds()) {
+            Err(error) => unusable(&CliError::Server(error.to_string())),
+            Ok(remarks) if remarks.is_empty() => {
+                report.ok(Check::Config, &format!("{} is valid", file.display()));
+            }
+            Ok(remarks) => {
+                for remark in remarks {
+                    report.warn(Check::Config, &remark, "the server starts, but may not work as configured", &fix);
+                }
+            }
+        }
+        Some(config)
+    }
+
+    fn key(&self, config: &Config, survey: &Survey, report: &mut Report) {
+        let kind = survey.seal["type"].as_str();
+        if kind.unwrap_or(config.seal.kind.name()) != SealKind::KeyFile.name() {
+            return;
+        }
+        let path = self.0.key_file.clone().unwrap_or_else(|| config.key_file());
+        let (shown, typed) = (path.display(), shell(&path));
+        let why = "a server that is sealed by this file cannot unseal at its next start";
+        let put_back = format!("install -m 600 -o keyward COPY {typed}    # from your copy of the key");
+        match key_file::read(&path) {
+            Ok(None) if survey.seal["initialized"] == false || !config.data.join("state").exists() => {}
+            Ok(None) => {
+                // Without the server's word, or without its configuration, it may have another seal or another path.
+                let is_sure = kind.is_some() && (self.0.config.is_some() || self.0.key_file.is_some());
+                let status = if is_sure { Status::Fail } else { Status::Warn };
+                report
+                    .add(status, Check::Seal, &format!("the key file {shown} is missing"), why, &put_back)
+                    .see("incidents/sealed");
+            }
+            Ok(Some(_)) if path.starts_with(&config.data) => {
+                let why = "a copy of the folder, or the disk, is enough to read every secret";
+                let fix = format!("mv {typed} /etc/keyward/seal/key    # then set seal.key_file, and restart");
+                report.warn(Check::Seal, "the key file is in the data folder", why, &fix).see("install");
+            }
+            Ok(Some(_)) => {}
+            Err(KeyFileError::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {}
+            Err(error) => {
+                let what = split(&CliError::Server(error.to_string())).0;
+                report.fail(Check::Seal, &what, why, &put_back).see("incidents/sealed");
+            }
+        }
+        if files::open_to_others(&path).is_some() {
+            let what = format!("other users can read or change the key file {shown}");
+            report.fail(
+                Check::Permissions,
+                &what,
+                "it opens the data and its backups",
+                &format!("chmod g-w,o= {typed}"),
+            );
+        } else if let (Ok(key), Ok(data)) = (fs::metadata(&path), fs::metadata(&config.data))
+            && !may_read(&data, &key)
+        {
+            let what = format!("the owner of the data folder cannot read the key file {shown}");
+            report.fail(Check::Permissions, &what, why, &format!("chgrp {} {typed} && chmod 640 {typed}", data.gid()));
+        }
+    }
+}
+
+/// Whether the owner of the data folder, who is the server's user, can read a file. It may be in any group but root's.
+fn may_read(data: &Metadata, file: &Metadata) -> bool {
+    let by_group = file.mode() & 0o040 != 0 && (file.gid() != 0 || data.gid() == 0);
+    data.uid() == 0 || file.uid() == data.uid() || by_group
+}
+
+fn folder(data: &Path, report: &mut Report) {
+    let (shown, typed) = (data.display(), shell(data));
+    let found = match fs::read_dir(data).and_then(|_| fs::metadata(data)) {
+        Ok(found) => found,
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            return report.skip(Check::Permissions, &format!("only root and the server's user can read {shown}"));
+        }
+        Err(error) => {
+            let what = split(&CliError::file(data, "cannot open the data folder", &error)).0;
+            let why = "a server that starts without its data begins a new installation";
+            report.fail(Check::Data, &what, why, "findmnt    # is its volume mounted?");
+            return report.skip(Check::Permissions, "there is no data folder");
+        }
+    };
+    let parts = ["identity.json", "state", "log", "audit"];
+    let missing: Vec<_> = parts.into_iter().filter(|part| !data.join(part).exists()).collect();
+    if (1..parts.len()).contains(&missing.len()) {
+        let (what, why) = (format!("{shown} lacks {}", missing.join(", ")), "the server needs all parts of its folder");
+        report.fail(Check::Data, &what, why, node::LOG).see("incidents/damaged-file");
+    }
+    // A volume may belong to root while the server writes to it as a member of its group.
+    let owner = fs::metadata(data.join("state")).ok().filter(|_| found.uid() == 0).unwrap_or_else(|| found.clone());
+    if let Some(path) = find(data, DEPTH_MAX, &|file| owner.uid() != 0 && file.uid() != owner.uid()) {
+        let what = format!("{} does not belong to the server's user", path.display());
+        let fix = format!("chown -R {}:{} {typed}", owner.uid(), owner.gid());
+        report.fail(Check::Permissions, &what, "the server stops when it cannot open one of its files", &fix);
+    }
+    let open = || find(data, 1, &|file| file.mode() & 0o007 != 0);
+    if found.mode() & 0o002 != 0 || (found.mode() & 0o001 != 0 && open().is_some()) {
+        let why = "it holds the private keys of the API and of the audit";
+        report.warn(
+            Check::Permissions,
+            &format!("other users have access to {shown}"),
+            why,
+            &format!("chmod o= {typed}"),
+        );
+    }
+    if !report.has(Check::Permissions) {
+        report.ok(Check::Permissions, &format!("{shown} is private to the server's user"));
+    }
+}
+
+/// The first entry below `folder` that is `wanted`. Links are not followed.
+fn find(folder: &Path, depth: usize, wanted: &dyn Fn(&Metadata) -> bool) -> Option<PathBuf> {
+    let entries = fs::read_dir(folder).ok()?.flatten();
+    entries.filter(|entry| entry.file_name() != "lost+found").find_map(|entry| match entry.metadata().ok()? {
+        found if found.is_symlink() => None,
+        found if wanted(&found) => Some(entry.path()),
+        found if found.is_dir() && depth > 1 => find(&entry.path(), depth - 1, wanted),
+        _ => None,
+    })
+}
+
+/// What systemd knows: why the service ended, and whether the clock is synchronised.
+fn service(survey: &Survey, report: &mut Report) {
+    let output = |program: &str, arguments: &[&str]| {
+        let done = Command::new(program).args(arguments).output().ok().filter(|done| done.status.success())?;
+        Some(String::from_utf8_lossy(&done.stdout).trim().to_owned())
+    };
+    let last_error = || {
+        let run = output("systemctl", &["show", "--value", "--property=InvocationID", "keyward"])?;
+        let log = output("journalctl", &["--output=cat", "--lines=10", &format!("_SYSTEMD_INVOCATION_ID={run}")])?;
+        format!("\n{log}").rsplit_once("\nerror: ").map(|(_, error)| CliError::Server(error.to_owned()))
+    };
+    if survey.seal.is_null()
+        && let Some((what, hints)) = last_error().as_ref().map(split)
+    {
+        let (what, fix) = (format!("the service ended with: {what}"), format!("{hints}systemctl restart keyward"));
+        report.fail(Check::Server, &what, "it does not start until this is corrected", &fix).see("incidents/README");
+    }
+    if output("timedatectl", &["show", "--value", "--property=NTPSynchronized"]).as_deref() == Some("no") {
+        let why = "it drifts, and tokens and certificates expire by it";
+        report
+            .warn(Check::Clock, "this machine's clock is not synchronised", why, "timedatectl set-ntp true")
+            .see("incidents/clock-jump");
+    }
+}
+
+fn shell(path: &Path) -> String {
+    quoted(&path.display().to_string())
+}

@@ -1,0 +1,191 @@
+//! Checks of one node: connection, seal, clock, disk, data, certificates.
+
+use keyward_server::boot::RESERVE_BYTES;
+use keyward_server::files::Space;
+
+use super::report::{Check, Finding, Report, Status, size, span, split};
+use super::survey::Node;
+use crate::error::{CliError, Fault};
+
+/// Differences of clocks that are a warning and a failure. Nodes tolerate five minutes.
+const CLOCK_WARN_S: u64 = 5;
+const CLOCK_FAIL_S: u64 = 300;
+/// A disk is low below 1 GiB, and below a tenth of its size unless that is more than 10 GiB.
+const DISK_LOW_BYTES: (u64, u64) = (1 << 30, 10 << 30);
+/// A flush of the log that takes longer is slow.
+const FLUSH_SLOW_S: f64 = 1.0;
+/// The API's certificate should have been renewed this long before its end.
+const CERTIFICATE_WARN_S: i64 = 14 * 86_400;
+
+/// The command that shows a server's log.
+pub(super) const LOG: &str = "journalctl -u keyward -n 50";
+const DISK_FIX: &str = "du -sh /var/lib/keyward/*    # the data folder; archive old audit files, or enlarge the disk";
+
+pub(super) fn check(node: &Node, report: &mut Report) {
+    connection(node, report);
+    clock(node, report);
+    if node.answers() {
+        seal(node, report);
+        disk(node, report);
+        data(node, report);
+        certificates(node, report);
+    }
+}
+
+fn connection(node: &Node, report: &mut Report) {
+    let name = node.name.as_deref();
+    let Some(error) = node.error.as_ref().filter(|_| !node.answers()) else {
+        let what = if name.is_some() { "reachable".to_owned() } else { format!("reachable at {}", node.address) };
+        report.ok(Check::Server, &what).on(name);
+        return;
+    };
+    let (what, hints) = split(error);
+    let why = "clients with these settings cannot connect";
+    match node.fault() {
+        Some(fault @ (Fault::UnknownAuthority | Fault::WrongName | Fault::Expired)) => {
+            let hints = hints
+                + match fault {
+                    Fault::UnknownAuthority => "keyward print ca    # on the server: prints that file",
+                    Fault::WrongName => "systemctl restart keyward    # after adding the name to listen.names",
+                    _ => "systemctl reload keyward    # on the server: renews the certificate, or reads its new files",
+                };
+            report.fail(Check::Certificates, &what, why, &hints).on(name).see("incidents/untrusted-certificate");
+        }
+        // Whether another member is down, or only out of reach from here, is for the check of the peers to say.
+        _ if !node.is_entry => {}
+        Some(Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute) => {
+            let origin = hints.lines().last().unwrap_or_default();
+            let fix = format!("{LOG}    # on its machine: why it stopped\nsystemctl start keyward\n{origin}");
+            let why = "the server is down, hangs or has another address: its clients get no secrets";
+            report.fail(Check::Server, &what, why, &fix).on(name).see("incidents/README");
+        }
+        _ => {
+            let fix = if hints.is_empty() { "keyward doctor -address=URL -ca-cert=FILE" } else { &hints };
+            report.fail(Check::Server, &what, why, fix).on(name);
+        }
+    }
+}
+
+fn seal(node: &Node, report: &mut Report) {
+    let (seal, address) = (&node.seal, &node.address);
+    let kind = seal["type"].as_str().unwrap_or_default();
+    let finding = if seal["initialized"] == false {
+        let why = "it is new, still joining, or was started without its data folder";
+        let fix = format!("keyward operator init -address={address}    # only for a new installation");
+        report.fail(Check::Seal, "not initialised", why, &fix).see("incidents/sealed")
+    } else if node.is_unsealed() {
+        report.ok(Check::Seal, &format!("unsealed ({kind})"))
+    } else {
+        let how = match kind {
+            "keyfile" => "on its machine, as a user who can read the key file".to_owned(),
+            "shamir" => format!("once for each share: {} of {} are entered", seal["progress"], seal["t"]),
+            _ => "asks for the passphrase".to_owned(),
+        };
+        let fix = format!("keyward operator unseal -address={address}    # {how}");
+        let why = "a sealed node answers 503 and cannot lead";
+        report.fail(Check::Seal, &format!("sealed ({kind})"), why, &fix).see("incidents/sealed")
+    };
+    finding.on(node.name.as_deref());
+}
+
+fn clock(node: &Node, report: &mut Report) {
+    let Some(ahead_s) = node.ahead_s else { return };
+    let apart_s = ahead_s.unsigned_abs();
+    let finding = if apart_s < CLOCK_WARN_S {
+        report.ok(Check::Clock, &format!("within {CLOCK_WARN_S} seconds of this machine"))
+    } else {
+        let status = if apart_s < CLOCK_FAIL_S { Status::Warn } else { Status::Fail };
+        let what = format!("{} {} this machine", span(apart_s), if ahead_s > 0 { "ahead of" } else { "behind" });
+        let why = "tokens and certificates expire at the wrong time";
+        let fix = "timedatectl set-ntp true    # on the machine whose clock is wrong";
+        report.add(status, Check::Clock, &what, why, fix).see("incidents/clock-jump")
+    };
+    finding.on(node.name.as_deref());
+}
+
+/// Judges the space of a data folder. `is_full` is the server's own verdict, if it gave one.
+pub(super) fn space(space: Space, is_full: Option<bool>, report: &mut Report) -> &mut Finding {
+    let what = format!("{} of {} free", size(space.free), size(space.size));
+    let why = format!("a node takes no writes below {}, and no reads when nothing is left", size(RESERVE_BYTES));
+    if is_full.unwrap_or(space.free < RESERVE_BYTES) {
+        report.fail(Check::Disk, &what, &why, DISK_FIX).see("incidents/full-disk")
+    } else if space.free < (space.size / 10).clamp(DISK_LOW_BYTES.0, DISK_LOW_BYTES.1) {
+        report.warn(Check::Disk, &what, &why, DISK_FIX).see("incidents/full-disk")
+    } else {
+        report.ok(Check::Disk, &what)
+    }
+}
+
+/// Whether a request was refused because the node cannot record it.
+pub(super) fn is_audit_failure(error: &CliError) -> bool {
+    let says_so = |text: &String| text.contains("audit record could not be written");
+    matches!(error, CliError::Refused(refusal) if refusal.errors.iter().any(says_so))
+}
+
+fn disk(node: &Node, report: &mut Report) {
+    let name = node.name.as_deref();
+    let is_full = node.metric("disk_full").map(|full| full > 0.0);
+    if let Some((free, size)) = node.metric("disk_free_bytes").zip(node.metric("disk_size_bytes")) {
+        space(Space { free: free as u64, size: size as u64 }, is_full, report).on(name);
+    } else if is_full == Some(true) {
+        report.fail(Check::Disk, "full", "the node takes no writes", DISK_FIX).on(name).see("incidents/full-disk");
+    }
+    if node.error.as_ref().is_some_and(is_audit_failure) || node.metric("audit_late") > Some(0.0) {
+        let why = "the disk is full or failing, and the node refuses what it cannot record";
+        report.fail(Check::Disk, "the audit cannot be written", why, DISK_FIX).on(name).see("incidents/full-disk");
+    }
+    if let Some(seconds) = node.metric("log_flush_seconds").filter(|seconds| *seconds > FLUSH_SLOW_S) {
+        let what = format!("the last flush took {seconds:.1} seconds");
+        report.warn(Check::Disk, &what, "every write waits for a flush", "dmesg; iostat -x 1").on(name).see("cluster");
+    }
+}
+
+fn data(node: &Node, report: &mut Report) {
+    let name = node.name.as_deref();
+    match node.metric("integrity_errors") {
+        Some(errors) if errors > 0.0 => {
+            let fix = match name {
+                Some(name) => {
+                    format!("keyward operator join-token -replace={name}    # then join with an empty folder")
+                }
+                None => "keyward operator restore FILE    # into an empty folder; keep the damaged one".to_owned(),
+            };
+            let why = "the disk or somebody changed the database; requests for that data get 500";
+            report.fail(Check::Data, "damaged data was found", why, &fix).on(name).see("incidents/damaged-file");
+        }
+        Some(_) => {
+            report.ok(Check::Data, "no damage found since the start").on(name);
+        }
+        None => {}
+    }
+    if node.metric("stores_unavailable") > Some(0.0) {
+        let (what, why) = ("the store of a mount does not answer", "the secrets of that mount cannot be read");
+        report.fail(Check::Data, what, why, "keyward secrets store MOUNT").on(name);
+    }
+}
+
+fn certificates(node: &Node, report: &mut Report) {
+    let name = node.name.as_deref();
+    let left_s = |of| Some((node.metric_of("certificate_end_seconds", Some(of))? as i64).saturating_sub(node.now_s));
+    if let Some(left_s) = left_s("api") {
+        let time = span(left_s.unsigned_abs());
+        let why = "clients refuse an expired certificate";
+        let fix = "systemctl reload keyward    # with listen.tls = \"files\", replace the files first";
+        let (page, ends) = ("incidents/untrusted-certificate", format!("the API certificate expires in {time}"));
+        let finding = match left_s {
+            ..=0 => {
+                report.fail(Check::Certificates, &format!("the API certificate expired {time} ago"), why, fix).see(page)
+            }
+            1..CERTIFICATE_WARN_S => report.warn(Check::Certificates, &ends, why, fix).see(page),
+            _ => report.ok(Check::Certificates, &ends),
+        };
+        finding.on(name);
+    } else if !node.metrics.is_null() {
+        report.ok(Check::Certificates, "none: the API is configured without TLS").on(name);
+    }
+    if let Some(left_s) = left_s("node").filter(|left_s| *left_s <= 0) {
+        let what = format!("the node certificate expired {} ago", span(left_s.unsigned_abs()));
+        let why = "it renews itself unless the node is cut off or a clock is wrong";
+        report.fail(Check::Certificates, &what, why, LOG).on(name).see("incidents/clock-jump");
+    }
+}

@@ -1,0 +1,218 @@
+//! What the nodes say about themselves. Every request may fail; the rest is still asked.
+
+use keyward_model::Clock as _;
+use keyward_server::clock::SystemClock;
+use reqwest::Url;
+use serde_json::Value;
+
+use crate::client::{Client, Target};
+use crate::env::{Found, is_loopback};
+use crate::error::{CliError, Fault};
+use crate::tls::Trust;
+
+/// A cluster has at most 9 members, and some that join or leave.
+const NODES_MAX: usize = 32;
+
+/// The answers of a cluster. What was not answered is null.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    pub(super) nodes: Vec<Node>,
+    /// `sys/seal-status` of the address that the user named.
+    pub(super) seal: Value,
+    /// The data of `sys/cluster/members`.
+    pub(super) cluster: Value,
+    /// The data of `sys/backups/status`.
+    pub(super) backups: Value,
+    /// The data of `sys/seals`.
+    pub(super) seals: Value,
+    /// Why one of these three is missing.
+    pub(super) errors: Vec<CliError>,
+    pub(super) has_token: bool,
+}
+
+/// The answers of one node.
+#[derive(Debug, Default)]
+pub(super) struct Node {
+    /// Its name as a member, or its address; `None` if it is the only one in the report.
+    pub(super) name: Option<String>,
+    pub(super) address: String,
+    /// Whether the user named this address.
+    pub(super) is_entry: bool,
+    /// `sys/seal-status`.
+    pub(super) seal: Value,
+    /// `sys/leader`.
+    pub(super) leader: Value,
+    /// `sys/metrics`.
+    pub(super) metrics: Value,
+    /// Why the seal status is missing, or else the metrics.
+    pub(super) error: Option<CliError>,
+    /// This machine's clock, in seconds since 1970.
+    pub(super) now_s: i64,
+    /// Seconds that its clock is at least ahead of this machine's; negative if it is behind.
+    pub(super) ahead_s: Option<i64>,
+}
+
+impl Survey {
+    /// Asks the client's server, and all members that it names.
+    pub(super) fn take(client: &Client) -> Self {
+        let entry = Node { is_entry: true, ..Node::ask(client) };
+        let has_token = client.target().token.is_some();
+        let mut survey = Self { seal: entry.seal.clone(), has_token, ..Self::default() };
+        // A node that is sealed or cannot write its audit still says who leads.
+        let leader = || peer(client, &entry.leader["leader_address"]).filter(|_| entry.leader["is_self"] == false);
+        let source = if entry.is_unsealed() && !entry.metrics.is_null() { None } else { leader() };
+        if let Some(source) = source.as_ref().or(entry.is_unsealed().then_some(client)).filter(|_| has_token) {
+            survey.cluster = survey.data(source, "sys/cluster/members");
+            if entry.knows_leader() {
+                survey.backups = survey.data(source, "sys/backups/status");
+                survey.seals = survey.data(source, "sys/seals");
+            }
+        }
+        survey.nodes = if survey.members().len() > 1 { survey.ask_members(client, entry) } else { vec![entry] };
+        survey
+    }
+
+    /// The survey of an address that could not be asked.
+    pub(super) fn failed(address: &str, error: CliError) -> Self {
+        let node = Node { address: address.to_owned(), is_entry: true, error: Some(error), ..Node::default() };
+        Self { nodes: vec![node], ..Self::default() }
+    }
+
+    pub(super) fn members(&self) -> &[Value] {
+        self.cluster["members"].as_array().map(Vec::as_slice).unwrap_or_default()
+    }
+
+    fn data(&mut self, client: &Client, path: &str) -> Value {
+        match get(client, path) {
+            Ok(body) => body["data"].clone(),
+            // An older release does not have the path.
+            Err(CliError::Refused(refusal)) if refusal.status == 404 => Value::Null,
+            Err(error) => {
+                self.errors.push(error);
+                Value::Null
+            }
+        }
+    }
+
+    /// Asks all members at once, so that the dead ones cost one timeout together.
+    fn ask_members(&self, client: &Client, entry: Node) -> Vec<Node> {
+        let members = self.members();
+        let ask = |member: &Value| {
+            let address = &member["api_address"];
+            // An address that members share is a load balancer's: any of them may answer.
+            let is_own = members.iter().filter(|other| other["api_address"] == *address).count() == 1;
+            let node = Node::ask(&peer(client, address).filter(|_| is_own)?);
+            Some(Node { name: Some(self.name(member)), is_entry: node.address == entry.address, ..node })
+        };
+        let mut nodes: Vec<Node> = std::thread::scope(|scope| {
+            let asking: Vec<_> = members.iter().take(NODES_MAX).map(|member| scope.spawn(|| ask(member))).collect();
+            asking.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
+        });
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        let all_answer = nodes.iter().filter(|node| node.answers()).count() == members.len();
+        if !all_answer && !nodes.iter().any(|node| node.is_entry) {
+            nodes.insert(0, Node { name: Some(entry.address.clone()), ..entry });
+        }
+        nodes
+    }
+
+    /// What commands accept for a member: its name, or its id if the name is not unique.
+    pub(super) fn name(&self, member: &Value) -> String {
+        let is_unique = self.members().iter().filter(|other| other["name"] == member["name"]).count() == 1;
+        member["name"].as_str().filter(|_| is_unique).or(member["raft_id"].as_str()).unwrap_or_default().to_owned()
+    }
+}
+
+impl Node {
+    fn ask(client: &Client) -> Self {
+        let address = client.target().address.value.trim_end_matches('/').to_owned();
+        let mut node = Self { address, now_s: SystemClock.now().seconds(), ..Self::default() };
+        match get(client, "sys/seal-status") {
+            Ok(seal) if seal["sealed"].is_boolean() => node.seal = seal,
+            Ok(_) => node.error = Some(CliError::Unexpected("there is no seal status at this address".into())),
+            Err(error) => node.error = Some(error),
+        }
+        if node.fault() == Some(&Fault::Expired) {
+            node.ahead_s = unverified(client).as_ref().and_then(clock);
+        }
+        if node.answers() {
+            node.ahead_s = clock(client);
+            node.leader = get(client, "sys/leader").unwrap_or_default();
+            match get(client, "sys/metrics") {
+                Ok(metrics) => node.metrics = metrics,
+                Err(error) => node.error = Some(error).filter(|_| node.is_unsealed()),
+            }
+        }
+        node
+    }
+
+    pub(super) fn answers(&self) -> bool {
+        !self.seal.is_null()
+    }
+
+    pub(super) fn is_unsealed(&self) -> bool {
+        self.seal["sealed"] == false
+    }
+
+    pub(super) fn knows_leader(&self) -> bool {
+        self.leader["leader_address"].as_str().is_some_and(|address| !address.is_empty())
+    }
+
+    /// What happened instead of an HTTP answer.
+    pub(super) fn fault(&self) -> Option<&Fault> {
+        match &self.error {
+            Some(CliError::Unreachable(unreachable)) => Some(&unreachable.fault),
+            _ => None,
+        }
+    }
+
+    /// A gauge or counter, named without `keyward_`.
+    pub(super) fn metric(&self, name: &str) -> Option<f64> {
+        self.metric_of(name, None)
+    }
+
+    /// A metric with this value of the label `of`.
+    pub(super) fn metric_of(&self, name: &str, of: Option<&str>) -> Option<f64> {
+        let name = format!("keyward_{name}");
+        let mut all = ["Gauges", "Counters"].into_iter().filter_map(|kind| self.metrics[kind].as_array()).flatten();
+        let found = all.find(|metric| metric["Name"] == name.as_str() && metric["Labels"]["of"].as_str() == of)?;
+        found["Value"].as_f64().or(found["Count"].as_f64())
+    }
+}
+
+fn get(client: &Client, path: &str) -> Result<Value, CliError> {
+    Ok(client.get(path, &[])?.map_or(Value::Null, |answer| answer.body))
+}
+
+/// How far the node's clock lies outside the time of the request, so that a slow answer is not taken for a wrong clock.
+fn clock(client: &Client) -> Option<i64> {
+    let before = SystemClock.now().seconds();
+    let query = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
+    let theirs = client.get("sys/health", &query).ok()??.body["server_time_utc"].as_i64()?;
+    Some(theirs.saturating_sub(theirs.clamp(before, SystemClock.now().seconds().max(before))))
+}
+
+/// A client that accepts any certificate, and therefore has no token, header or identity. It only reads the time: a
+/// certificate that is out of date often means a wrong clock.
+fn unverified(client: &Client) -> Option<Client> {
+    let (address, timeout) = (client.target().address.clone(), client.target().timeout);
+    let trust = Trust::Anyone;
+    Client::new(Target { address, trust, identity: None, token: None, namespace: None, wrap_ttl: None, timeout }).ok()
+}
+
+fn peer(client: &Client, address: &Value) -> Option<Client> {
+    let address = address.as_str()?;
+    let entry = crate::client::parse_address(&client.target().address).ok()?;
+    let found = Found { value: address.to_owned(), origin: "the cluster (cluster.api_address)".into() };
+    may_follow(&entry, &address.parse().ok()?).then(|| client.at(found).ok())?
+}
+
+/// Whether the token may go to an address that the server named. It never crosses a network without TLS, and the loopback
+/// address of another machine is not this machine's.
+pub(super) fn may_follow(entry: &Url, member: &Url) -> bool {
+    if is_loopback(member) {
+        is_loopback(entry) && member.scheme() == entry.scheme()
+    } else {
+        member.scheme() == "https"
+    }
+}

@@ -1,0 +1,91 @@
+//! Thresholds, and states that take days to reach. `tests/tests/doctor.rs` has real clusters.
+
+use serde_json::{Value, json};
+
+use super::report::{Check, Report, Status};
+use super::survey::{Node, Survey, may_follow};
+
+fn verdict(survey: &Survey, check: Check) -> Status {
+    let mut report = Report::default();
+    super::judge(survey, &mut report);
+    report.findings.iter().filter(|finding| finding.check == check).map(|finding| finding.status).max().unwrap()
+}
+
+fn with_node(node: Node) -> Survey {
+    Survey { nodes: vec![Node { seal: json!({"sealed": false}), ..node }], ..Survey::default() }
+}
+
+fn with_gauges(gauges: &Value) -> Survey {
+    with_node(Node { metrics: json!({"Gauges": gauges}), ..Node::default() })
+}
+
+#[test]
+fn clocks_and_certificates() {
+    for (ahead_s, status) in [(4, Status::Ok), (-5, Status::Warn), (300, Status::Fail), (i64::MIN, Status::Fail)] {
+        assert_eq!(verdict(&with_node(Node { ahead_s: Some(ahead_s), ..Node::default() }), Check::Clock), status);
+    }
+    for (of, days, status) in
+        [("api", 14, Status::Ok), ("api", 13, Status::Warn), ("api", 0, Status::Fail), ("node", -1, Status::Fail)]
+    {
+        let gauges = json!([{"Name": "keyward_certificate_end_seconds", "Value": days * 86_400, "Labels": {"of": of}}]);
+        assert_eq!(verdict(&with_gauges(&gauges), Check::Certificates), status, "{of} {days}");
+    }
+}
+
+#[test]
+fn free_space_is_judged_by_the_size_of_the_disk() {
+    for (free_mib, size_gib, status) in [
+        (191_u64, 2_u64, Status::Fail),
+        (900, 2, Status::Warn),
+        (1100, 2, Status::Ok),
+        (4000, 50, Status::Warn),
+        (11_000, 4000, Status::Ok),
+    ] {
+        let gauges = json!([
+            {"Name": "keyward_disk_free_bytes", "Value": free_mib << 20},
+            {"Name": "keyward_disk_size_bytes", "Value": size_gib << 30},
+        ]);
+        assert_eq!(verdict(&with_gauges(&gauges), Check::Disk), status, "{free_mib} {size_gib}");
+    }
+}
+
+#[test]
+fn backups_and_rehearsals_age() {
+    let (week, weekly) = (7 * 86_400, json!({"destination": "/b"}));
+    for (backups, check, status) in [
+        (json!(null), Check::Backups, Status::Skipped),
+        (json!({}), Check::Backups, Status::Warn),
+        (json!({"last_backup": {"age_s": week}}), Check::Backups, Status::Warn),
+        (json!({"last_backup": {"age_s": week}, "schedule": weekly}), Check::Backups, Status::Ok),
+        (json!({"last_backup": {"age_s": 1}, "overdue": true}), Check::Backups, Status::Fail),
+        (json!({"last_backup": {"age_s": 1}, "failure": {"error": "full"}}), Check::Backups, Status::Fail),
+        (json!({"last_rehearsal": {"age_s": week, "ok": true}}), Check::Rehearsal, Status::Ok),
+        (json!({"last_rehearsal": {"age_s": 6 * week, "ok": true}}), Check::Rehearsal, Status::Warn),
+        (json!({"last_rehearsal": {"age_s": 1, "ok": false}}), Check::Rehearsal, Status::Fail),
+    ] {
+        let survey = Survey { backups, ..Survey::default() };
+        assert_eq!(verdict(&survey, check), status, "{}", survey.backups);
+    }
+}
+
+#[test]
+fn a_member_far_behind_is_a_warning() {
+    for (lag, status) in [(10_000, Status::Ok), (10_001, Status::Warn)] {
+        let cluster = json!({"leader": "1", "members": [{"role": "voter", "candidacy": "willing", "lag": lag}]});
+        assert_eq!(verdict(&Survey { cluster, ..Survey::default() }, Check::Lag), status);
+    }
+}
+
+#[test]
+fn the_token_goes_to_other_machines_over_tls_only() {
+    for (entry, member, follows) in [
+        ("https://a.example", "https://b.example", true),
+        ("https://a.example", "http://b.example", false),
+        ("http://127.0.0.1", "http://b.example", false),
+        ("https://a.example", "https://127.0.0.1", false),
+        ("https://127.0.0.1", "http://127.0.0.2", false),
+        ("http://127.0.0.1", "http://127.0.0.2", true),
+    ] {
+        assert_eq!(may_follow(&entry.parse().unwrap(), &member.parse().unwrap()), follows, "{entry} {member}");
+    }
+}

@@ -1,0 +1,24 @@
+//! Readiness for systemd (`Type=notify`, see sd_notify(3)): `systemctl start` returns when the server listens.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+/// Tells the service manager, if there is one, that the server is ready. A sealed server is ready, too: it waits for people.
+pub(super) fn notify_ready() {
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
+        && let Err(error) = send(&socket)
+    {
+        tracing::warn!(error = %error, "systemd could not be told that the server is ready");
+    }
+}
+
+fn send(socket: &OsStr) -> io::Result<usize> {
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address)
+}

@@ -1,0 +1,21 @@
+//! `version`: what this binary is, and which data it can open. It asks no server.
+
+use keyward_server::build::{API_VERSION, FORMAT, VERSION};
+use keyward_server::core::formats::FIRST;
+use serde_json::json;
+
+use super::Session;
+use crate::error::CliError;
+use crate::output::Format;
+
+/// Prints one line, or a document if a flag asks for it.
+///
+/// # Errors
+/// The output cannot be written, or the field does not exist.
+pub(super) fn run(session: &mut Session) -> Result<(), CliError> {
+    // `KEYWARD_FORMAT` does not count: scripts set it for other commands, and cut the version out of this line.
+    if session.global.format.is_none_or(|format| format == Format::Table) && session.output.field().is_none() {
+        return session.output.text(&format!("keyward {VERSION} (knows data formats {FIRST} to {FORMAT})\n"));
+    }
+    session.output.document(&json!({ "version": VERSION, "api_version": API_VERSION, "format": FORMAT }))
+}
