@@ -1,7 +1,9 @@
 #!/usr/bin/env bash
-# Builds `target/released/keyward`, the binary as it is released: twice, the second time with what the first one showed under load
-# (profile-guided optimisation). The same program as `cargo build --release` makes, also optimised across crates, and faster; docs/internals/performance.md
-# says by how much. Takes some 15 minutes on two cores.
+# Builds what is released into `target/released`: the binary, its static copy, the Debian package, the build context of the
+# container image (and the image, if buildah is installed), and their checksums. Takes 20 minutes or more on two cores.
+#
+# The binary is built twice, the second time with the profile of the first under load, and optimised across crates;
+# docs/internals/performance.md says how much faster that is than `cargo build --release`.
 #
 # Needs llvm-profdata of the LLVM that rustc was built with: `rustup component add llvm-tools`, or the system's package.
 set -euo pipefail
@@ -9,7 +11,6 @@ cd "$(dirname "$0")"
 
 target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
 work="$target/profiled"
-released="$target/released/keyward"
 host="$(rustc -vV | sed -n 's/^host: //p')"
 llvm="$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')"
 built="$work/$host/release/keyward"
@@ -27,9 +28,10 @@ profdata() {
 }
 
 # With `--target`, so that the flags are for the program alone and not for what runs while it is built.
+# $1 are the flags, the rest is what runs Cargo.
 build() {
     CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 CARGO_ENCODED_RUSTFLAGS="$1" \
-        cargo build --release --target "$host" --target-dir "$work" -p keyward-cli --bin keyward
+        "${@:2}" build --release --target "$host" --target-dir "$work" -p keyward-cli --bin keyward
 }
 
 # The instrumented binary, as somebody who has nothing yet: a server notes for its user where it listens.
@@ -86,12 +88,9 @@ port="${KEYWARD_PORT:-28200}" # and the 21 after it
 trap 'stop; rm -rf "$stage"' EXIT
 
 rm -rf "$work/profile"
-build "-Cprofile-generate=$work/profile"
+build "-Cprofile-generate=$work/profile" cargo
 load
 stop
 "$tool" merge -o "$work/profile.profdata" "$work/profile"
-build "-Cprofile-use=$work/profile.profdata"
-mkdir -p "${released%/*}"
-cp "$built" "$released.new"
-mv -f "$released.new" "$released"
-echo "built: $released"
+build "-Cprofile-use=$work/profile.profdata" deploy/static/build "$stage/keyward-static"
+deploy/collect "$built" "$stage/keyward-static" "$target/released"
