@@ -2,7 +2,7 @@
 //! nodes. A new one is a folder and a line here.
 
 use crate::auth::{approle, token, userpass};
-use crate::cluster::heads;
+use crate::cluster::{heads, key_files};
 use crate::core::registry::Registry;
 use crate::engines::{cubbyhole, folder, identity, kv1, kv2, store};
 use crate::faces::{api, bulk, events, grants, native, policies};
@@ -32,7 +32,7 @@ pub static REGISTRY: Registry = Registry {
     routers: &[&api::ROUTER],
     jobs: jobs::JOBS,
     works: &[&system::mounts::closing::WORK],
-    calls: &[heads::GIVE],
+    calls: &[heads::GIVE, key_files::ENROL],
 };
 
 #[cfg(test)]

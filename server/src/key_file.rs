@@ -50,22 +50,57 @@ pub fn ensure_as(
         }
         return Ok(key);
     }
-    let mut key = Secret::new([0; 32]);
     match wanted {
-        Some(wanted) => key.expose_mut().copy_from_slice(wanted.expose()),
-        None => entropy.fill(key.expose_mut()),
+        Some(wanted) => write(&path, wanted).map(|()| Secret::new(*wanted.expose())),
+        None => draw(&path, entropy),
     }
+}
+
+/// Puts a new key at `path`. The `old` one is first saved beside it: it opens the node until the new one is enrolled, and older
+/// backups afterwards.
+///
+/// # Errors
+/// A file cannot be written; the old key is in place.
+pub fn replace(path: &Path, old: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
+    if replaced(path).is_none_or(|saved| saved.expose() != old.expose()) {
+        write(&old_path(path, last_old(path).saturating_add(1)), old)?;
+    }
+    draw(path, entropy)
+}
+
+/// The key that [`replace`] saved last, if it is still there.
+pub fn replaced(path: &Path) -> Option<Secret<[u8; 32]>> {
+    read(&old_path(path, last_old(path))).ok().flatten()
+}
+
+fn old_path(path: &Path, number: u64) -> PathBuf {
+    path.with_added_extension(format!("old.{number}"))
+}
+
+/// The highest number among the saved keys; 0 if there are none.
+fn last_old(path: &Path) -> u64 {
+    let files = std::fs::read_dir(path.with_file_name(".")).into_iter().flatten().flatten();
+    let numbers = files.filter_map(|file| file.path().extension()?.to_str()?.parse().ok());
+    numbers.filter(|number| old_path(path, *number).exists()).max().unwrap_or(0)
+}
+
+fn draw(path: &Path, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
+    let mut key = Secret::new([0; 32]);
+    entropy.fill(key.expose_mut());
+    write(path, &key).map(|()| key)
+}
+
+fn write(path: &Path, key: &Secret<[u8; 32]>) -> Result<(), KeyFileError> {
     let text = Secret::new(STANDARD.encode(key.expose()) + "\n");
     let folder = path.parent().map_or(Ok(()), files::make_folder);
-    folder.and_then(|()| write_private(&path, text.expose().as_bytes())).map_err(|error| {
+    folder.and_then(|()| write_private(path, text.expose().as_bytes())).map_err(|error| {
         KeyFileError::Seal(format!(
             "{}: the key file cannot be made: {error}\n\
              its folder must be one that the server's user may write to (under systemd, name it in ReadWritePaths, too), or set \
              seal.key_file to another place",
             path.display()
         ))
-    })?;
-    Ok(key)
+    })
 }
 
 /// The key in a file; `None` if there is no file.

@@ -42,7 +42,24 @@ impl Vault {
         serde_json::from_str(&said).unwrap_or_else(|_| panic!("vault {arguments:?}: {said}"))
     }
 
-    /// Initialises a new server, loses its root token, and gets another one with these keys.
+    /// Replaces the shares by two new ones, with verification.
+    fn rekey(&self, server: &Server, token: &str, target: &str, old: &[String]) -> Vec<String> {
+        let step = |more: &[&str]| -> Value {
+            let said = self.run(server, token, &[&["operator", "rekey", "-format=json", target], more].concat());
+            serde_json::from_str(&said.unwrap()).unwrap_or_default()
+        };
+        let mut answer = step(&["-init", "-verify", "-key-shares=2", "-key-threshold=2"]);
+        for key in old {
+            answer = step(&["-nonce", answer["nonce"].as_str().unwrap(), key]);
+        }
+        let new = texts(&answer["keys_base64"]);
+        for key in &new {
+            step(&["-verify", "-nonce", answer["verification_nonce"].as_str().unwrap(), key]);
+        }
+        new
+    }
+
+    /// Initialises a new server, replaces these keys, loses its root token, and gets another one with the new keys.
     fn live_through(&self, data: &Path, more: &[&str], keys: impl FnOnce(&Value) -> Vec<String>) {
         let folder = data.to_string_lossy();
         let server = Server::start(&[&["--data", &*folder, "--listen", "127.0.0.1:0", "--plain"], more].concat());
@@ -51,6 +68,8 @@ impl Vault {
             self.json(&server, &["operator", "unseal", "-format=json", share.as_str().unwrap()]);
         }
         let root = made["root_token"].as_str().unwrap();
+        let target = if more.is_empty() { "-target=recovery" } else { "-target=barrier" };
+        let keys = self.rekey(&server, root, target, &keys(&made));
         self.run(&server, root, &["token", "revoke", "-self"]).unwrap();
         self.run(&server, root, &["token", "lookup"]).unwrap_err();
 
@@ -60,7 +79,7 @@ impl Vault {
         let begun = self.json(&server, &["operator", "generate-root", "-init", "-format=json"]);
         let nonce = format!("-nonce={}", begun["nonce"].as_str().unwrap());
         let mut given = Value::Null;
-        for key in keys(&made) {
+        for key in keys {
             given = self.json(&server, &["operator", "generate-root", "-format=json", &nonce, &key]);
         }
         assert_eq!(given["complete"], true, "{given}");

@@ -6,6 +6,10 @@ mod unseal;
 
 mod generate_root;
 
+mod rekey;
+
+mod seals;
+
 pub(crate) mod cluster;
 
 pub(crate) mod formats;
@@ -36,6 +40,11 @@ pub(crate) enum Command {
     Seal,
     /// Get a new root token with what opens the seal: a quorum of shares, the passphrase or the key file
     GenerateRoot(Box<generate_root::GenerateRoot>),
+    /// Replace the shares, the passphrase or the key files, or change to another kind of seal
+    Rekey(Box<rekey::Rekey>),
+    /// List, add, remove and check seals; any one of them opens the server
+    #[command(subcommand)]
+    Seals(Box<seals::Command>),
     /// Begin a new term of the key that encrypts; older data stays readable
     Rotate,
     /// Show the term of the key that encrypts, since when, and how often it was used
@@ -77,6 +86,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Unseal(arguments) => unseal::unseal(session, arguments),
         Command::Seal => unseal::seal(session),
         Command::GenerateRoot(arguments) => generate_root::run(session, arguments),
+        Command::Rekey(arguments) => rekey::run(session, arguments),
+        Command::Seals(command) => seals::run(session, command),
         Command::Rotate => rotate(session),
         Command::KeyStatus => key_status(session),
         Command::JoinToken(arguments) => cluster::join_token(session, arguments),

@@ -238,23 +238,6 @@ fn what_closed_a_mount_goes_on_after_a_restart() {
 }
 
 #[test]
-fn a_passphrase_seal_makes_no_recovery_shares() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut config = config(folder.path());
-    config.seal.kind = SealKind::Passphrase;
-    let running = start(config, None).unwrap();
-    let address = running.app.config.listen.address;
-    let mut body = json!({ "passphrase": "correct horse", "recovery_shares": 3, "recovery_threshold": 2 });
-    let (status, answer) = ask(address, "", "POST", "sys/init", &body.to_string());
-    assert_eq!(status, 400, "{answer}");
-    assert!(answer["errors"][0].as_str().unwrap().contains("recovery"), "{answer}");
-    body["recovery_shares"] = json!(0);
-    body["recovery_threshold"] = json!(0);
-    assert_eq!(ask(address, "", "POST", "sys/init", &body.to_string()).0, 200);
-    assert!(running.stop());
-}
-
-#[test]
 fn the_data_folder_and_all_in_it_are_the_owners_alone() {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::tempdir().unwrap();

@@ -5,12 +5,16 @@ use std::path::Path;
 use keyward_crypto::{CryptoError, KeyFileSeal};
 use keyward_model::Id;
 use keyward_state::Barrier;
-use keyward_state::seal::{self, OpenError, OpenedKeys};
+use keyward_state::seal::{self, OpenError, Seals};
 use keyward_storage::Store;
 
 use super::BootError;
 use crate::config::Config;
 use crate::key_file;
+
+/// What opens a node whose key file is lost.
+const OTHER_KEYS: &str =
+    "another seal's keys, another member's key file, or the recovery shares: keyward operator unseal";
 
 /// Opens the keyring with this node's key file, if the installation is sealed by it.
 ///
@@ -23,11 +27,11 @@ pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, nod
         return Ok(());
     }
     let path = config.key_file();
-    if !path.exists() && records.iter().any(|record| record.recovery) {
+    let has_other = records.iter().any(|record| !record.opens_at_start(node));
+    if !path.exists() && has_other {
         tracing::error!(
             "{}: the key file is missing; the server starts sealed\n\
-             put the file back (or set seal.key_file to where it is) and restart, or, if it is lost, give the recovery \
-             shares: keyward operator unseal",
+             put the file back (or set seal.key_file to where it is) and restart, or, if it is lost, give {OTHER_KEYS}",
             path.display()
         );
         return Ok(());
@@ -39,13 +43,28 @@ pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, nod
         )));
     }
     let key = key_file::ensure(config, barrier.entropy())?;
-    let opened: Result<OpenedKeys, OpenError> = seal::open(&reader, &KeyFileSeal::new(key), false, node);
+    let open = |key| seal::open(&reader, &KeyFileSeal::new(key), false, node);
+    let is_wrong = |opened: &Result<_, _>| matches!(opened, Err(OpenError::Seal(CryptoError::WrongKey)));
+    let mut opened = open(key);
+    // The node may have stopped between writing a new key file and storing its record.
+    if is_wrong(&opened)
+        && let Some(old) = key_file::replaced(&path)
+    {
+        opened = open(old);
+    }
+    if is_wrong(&opened) && Seals::load(&reader)?.awaits(node) {
+        tracing::error!(
+            "{}: the new key file is not enrolled yet; the server starts sealed\ngive the old key file, {OTHER_KEYS}",
+            path.display()
+        );
+        return Ok(());
+    }
     let opened = opened.map_err(|error| {
         let mut text = format!("{}: {error}", path.display());
         if matches!(error, OpenError::Seal(CryptoError::WrongKey)) {
             text += "\nput the key file of this data folder there, or set seal.key_file to where it is";
-            if records.iter().any(|record| record.recovery) {
-                text += "; if it is lost, move this one away, start again, and give the recovery shares: keyward operator unseal";
+            if has_other {
+                text += &format!("; if it is lost, move this one away, start again, and give {OTHER_KEYS}");
             }
         }
         BootError::Seal(text)

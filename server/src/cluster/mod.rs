@@ -5,6 +5,8 @@ pub mod heads;
 
 pub mod host;
 
+pub mod key_files;
+
 pub mod recovery;
 
 pub mod restore;

@@ -38,6 +38,7 @@ use crate::core::provider::outgoing::Outgoing;
 use crate::core::record::{Facts, Others, Outcomes, Receipt, Recorder};
 use crate::core::refusal::Refusal;
 use crate::core::registry::Registry;
+use crate::core::rekey::Rekeying;
 use crate::core::rules::active::Active;
 use crate::core::rules::rows::Seen;
 use crate::core::sender::proofs::Proofs;
@@ -66,6 +67,8 @@ pub struct App {
     pub unsealing: Unsealing,
     /// The generation of a root token.
     pub generating: Generating,
+    /// The change of seals in progress.
+    pub rekeying: Rekeying,
     /// Changes on their way to other stores.
     pub outgoing: Outgoing,
     /// What is kept of mounts whose secrets stand elsewhere.
@@ -207,6 +210,7 @@ impl App {
             store,
             unsealing: Unsealing::default(),
             generating: Generating::default(),
+            rekeying: Rekeying::default(),
             outgoing: Outgoing::default(),
             stores: Kept::default(),
             logins: Logins::default(),
@@ -318,6 +322,7 @@ impl App {
         self.refusals.clear();
         self.unsealing.reset();
         self.generating.cancel();
+        self.rekeying.cancel();
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use governor::clock::{Clock as _, DefaultClock};
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 use keyward_model::{Entropy, Id, Secret, SecretBytes, Timestamp};
+use keyward_state::seal::SealName;
 use subtle::ConstantTimeEq as _;
 
 use crate::core::refusal::Refusal;
@@ -23,6 +24,7 @@ pub struct Unsealing(Mutex<Unseal>);
 
 #[derive(Debug, Default)]
 struct Unseal {
+    seal: Option<SealName>,
     nonce: String,
     shares: Vec<SecretBytes>,
 }
@@ -34,14 +36,29 @@ impl Unsealing {
         (ceremony.shares.len(), ceremony.nonce.clone())
     }
 
+    /// The seal whose shares are being entered.
+    pub fn seal(&self) -> Option<SealName> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).seal
+    }
+
     /// Ends the ceremony and wipes its shares.
     pub fn reset(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Unseal::default();
     }
 
     /// Adds a share. With the last one, all are handed out and the ceremony is over. The same share twice counts once.
-    pub fn add(&self, share: SecretBytes, threshold: u8, entropy: &dyn Entropy) -> Option<Vec<SecretBytes>> {
+    /// A share of another seal begins a new ceremony.
+    pub fn add(
+        &self,
+        seal: SealName,
+        share: SecretBytes,
+        threshold: u8,
+        entropy: &dyn Entropy,
+    ) -> Option<Vec<SecretBytes>> {
         let mut ceremony = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if ceremony.seal != Some(seal) {
+            *ceremony = Unseal { seal: Some(seal), ..Unseal::default() };
+        }
         if !holds(&ceremony.shares, &share) {
             ceremony.shares.push(share);
         }
@@ -55,7 +72,8 @@ impl Unsealing {
     }
 }
 
-fn holds(shares: &[SecretBytes], share: &SecretBytes) -> bool {
+/// Whether `share` is among `shares`.
+pub fn holds(shares: &[SecretBytes], share: &SecretBytes) -> bool {
     shares.iter().any(|known| known.expose().ct_eq(share.expose()).into())
 }
 
@@ -71,6 +89,7 @@ pub struct Generating {
 
 #[derive(Debug)]
 struct Generation {
+    seal: SealName,
     nonce: String,
     otp: Secret<String>,
     begun: Timestamp,
@@ -111,17 +130,28 @@ impl Generating {
         self.current(now).as_ref().map(|generation| (generation.nonce.clone(), generation.shares.len()))
     }
 
-    /// Begins a generation whose token is given out under `otp`.
+    /// The seal that authorises the generation under way.
+    pub fn seal(&self, now: Timestamp) -> Option<SealName> {
+        self.current(now).as_ref().map(|generation| generation.seal)
+    }
+
+    /// Begins a generation that `seal` authorises, and whose token is given out under `otp`.
     ///
     /// # Errors
     /// One is under way.
-    pub fn begin(&self, otp: Secret<String>, now: Timestamp, entropy: &dyn Entropy) -> Result<(), Refusal> {
+    pub fn begin(
+        &self,
+        seal: SealName,
+        otp: Secret<String>,
+        now: Timestamp,
+        entropy: &dyn Entropy,
+    ) -> Result<(), Refusal> {
         let mut current = self.current(now);
         if current.is_some() {
             return Err(Refusal::malformed("root generation already in progress"));
         }
         let nonce = Id::random(entropy).to_uuid();
-        *current = Some(Generation { nonce, otp, begun: now, shares: Vec::new() });
+        *current = Some(Generation { seal, nonce, otp, begun: now, shares: Vec::new() });
         Ok(())
     }
 
@@ -185,8 +215,8 @@ mod tests {
     fn a_generation_takes_its_shares_once_each_and_goes_on_when_they_prove_nothing() {
         let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
         assert!(generating.add("", share(1), 2, now).is_err(), "none is under way");
-        generating.begin(Secret::new("otp".into()), now, &entropy).unwrap();
-        assert!(generating.begin(Secret::new("mine".into()), now, &entropy).is_err());
+        generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
+        assert!(generating.begin(SealName::Shamir, Secret::new("mine".into()), now, &entropy).is_err());
         let nonce = generating.progress(now).unwrap().0;
         assert!(generating.add("other", share(1), 2, now).is_err());
         for _ in 0..2 {
@@ -204,7 +234,7 @@ mod tests {
     #[test]
     fn a_generation_that_nobody_finishes_is_forgotten() {
         let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
-        generating.begin(Secret::new("otp".into()), now, &entropy).unwrap();
+        generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
         assert!(generating.progress(now.plus_seconds(GENERATION_S - 1)).is_some());
         assert!(generating.progress(now.plus_seconds(GENERATION_S)).is_none());
     }

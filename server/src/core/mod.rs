@@ -15,6 +15,8 @@ pub mod audit_stream;
 
 pub mod ceremony;
 
+pub mod rekey;
+
 pub mod context;
 
 pub mod copies;

@@ -139,6 +139,8 @@ async fn recover(worker: &Worker, recovery: &Recovery, memory: &mut Memory) {
 async fn turn(worker: &Worker, memory: &mut Memory) {
     let now = Instant::now();
     let passed = |after: Option<Instant>| after.is_none_or(|after| now >= after);
+    // A key file that the node enrols later must not undo an operator's seal.
+    memory.waits_for_seal &= worker.app.barrier.is_sealed();
     if memory.waits_for_seal && passed(memory.unseal_after) && was_given_seal(worker) {
         match unseal(worker).await {
             Ok(()) => memory.waits_for_seal = false,

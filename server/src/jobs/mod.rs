@@ -15,6 +15,8 @@ pub mod rewrap;
 
 pub mod rotation;
 
+mod seals;
+
 pub mod works;
 
 use std::time::Duration;
@@ -38,6 +40,7 @@ const PIECES_PER_TURN: usize = 64;
 pub const JOBS: &[Job] = &[
     Job { name: "members", run: |worker, stop| Box::pin(members::run(worker, stop)) },
     Job { name: "unseal", run: |worker, stop| Box::pin(asker::run(worker, stop)) },
+    Job { name: "seals", run: |worker, stop| Box::pin(seals::run(worker, stop)) },
     Job { name: "audit", run: |worker, stop| Box::pin(audit::run(worker, stop)) },
     Job { name: "certificate", run: |worker, stop| Box::pin(certificate::run(worker, stop)) },
     Job {

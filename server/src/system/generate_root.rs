@@ -1,18 +1,15 @@
 //! `sys/generate-root`: a new root token for whoever could open the seal.
 //!
-//! No token is asked for, since there may be none left. The proof is a quorum of shares, the recovery shares where there are any,
-//! or else the passphrase or the content of a key file. The new token is given out under a one-time password that only
+//! No token is asked for, since there may be none left. The proof is the keys of one seal; a key file counts only where there
+//! are no recovery shares. The new token is given out under a one-time password that only
 //! whoever began knows. Below `sys/generate-root` answers are bare, below `sys/generate-root-token` they stand in `data`.
-
-use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use keyward_crypto::CryptoError;
+use keyward_model::Secret;
 use keyward_model::event::EventKind;
-use keyward_model::{Secret, SecretBytes};
 use keyward_policy::Operation;
-use keyward_state::seal::{self, KEY_FILE, OpenError, SealRecord};
+use keyward_state::seal::{SealName, Seals};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
@@ -21,7 +18,7 @@ use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Guard, Told};
 use crate::core::refusal::Refusal;
 use crate::core::token;
-use crate::system::init::{check_share, decoded};
+use crate::system::seal_keys;
 
 /// What a token begins with, by the length of its one-time password: ours, and one that tools insist on which know Vault.
 const PREFIXES: [&str; 2] = ["s.", "hvs."];
@@ -76,36 +73,35 @@ async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(if enveloped { Answer::data(&told) } else { Answer::bare(200, &told) })
 }
 
-/// The seal that has to be opened: the recovery shares where there are any.
-fn witness(context: &Context<'_>) -> Result<SealRecord, Refusal> {
-    let mut records = seal::records(context.reader())?;
-    let at = records.iter().position(|record| record.recovery).unwrap_or(0);
-    if records.is_empty() { Err(Refusal::Sealed) } else { Ok(records.swap_remove(at)) }
+/// All seals, and the one that has to be opened.
+fn witness(context: &Context<'_>) -> Result<(Seals, SealName), Refusal> {
+    let (seals, app) = (Seals::load(context.reader())?, &context.worker.app);
+    let chosen = app.generating.seal(app.barrier.now()).filter(|name| suffices(&seals, *name));
+    let name = chosen.or_else(|| seals.authority()).ok_or(Refusal::Sealed)?;
+    Ok((seals, name))
+}
+
+fn suffices(seals: &Seals, name: SealName) -> bool {
+    seals.has(name) && name != SealName::Previous && !(name == SealName::KeyFile && seals.has(SealName::Recovery))
 }
 
 fn status(context: &Context<'_>) -> Result<Value, Refusal> {
-    let (witness, app) = (witness(context)?, &context.worker.app);
+    let ((seals, witness), app) = (witness(context)?, &context.worker.app);
     let progress = app.generating.progress(app.barrier.now());
     let started = progress.is_some();
     let (nonce, progress) = progress.unwrap_or_default();
-    let key = match witness.kind.as_str() {
-        _ if witness.recovery => "recovery share",
-        "shamir" => "share",
-        KEY_FILE => "key file",
-        other => other,
-    };
     Ok(json!({
         "nonce": nonce,
         "started": started,
         "progress": progress,
-        "required": witness.threshold,
+        "required": seals.demand(witness)?.threshold,
         "complete": false,
         "encoded_token": "",
         "encoded_root_token": "",
         "pgp_fingerprint": "",
         "otp": "",
         "otp_length": otp_length(PREFIXES[0]),
-        "keyward_key": key,
+        "keyward_key": witness.key(),
     }))
 }
 
@@ -137,7 +133,13 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
             (otp, shown)
         }
     };
-    app.generating.begin(otp, app.barrier.now(), entropy)?;
+    let (seals, usual) = witness(context)?;
+    let with = seal_keys::named(context, "with")?.unwrap_or(usual);
+    seals.demand(with)?;
+    if !suffices(&seals, with) {
+        return Err(Refusal::malformed(format!("the seal `{with}` is not enough for a root token: use `{usual}`")));
+    }
+    app.generating.begin(with, otp, app.barrier.now(), entropy)?;
     let mut told = status(context)?;
     told["otp"] = shown.into();
     Ok(told)
@@ -145,57 +147,37 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
 
 /// Takes a share, or what stands in its place. The last one gives the token.
 async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
-    let (witness, app) = (witness(context)?, &context.worker.app);
-    let given = context.params.string("key")?.filter(|key| !key.is_empty());
-    let given = given.ok_or_else(|| Refusal::malformed("'key' must be specified in request body as JSON"))?;
+    let ((seals, witness), app) = (witness(context)?, &context.worker.app);
+    let key = seal_keys::given(context, witness)?;
     let nonce = context.params.string("nonce")?.unwrap_or_default();
-    let key = if witness.kind == "passphrase" {
-        SecretBytes::new(given.as_bytes().to_vec())
-    } else {
-        let key = decoded(&given)?;
-        check_share(&key)?;
-        key
-    };
     let Ok(_turn) = app.generating.proving.try_lock() else {
         return Err(Refusal::Unavailable("what somebody else gave is being looked at; try again".into()));
     };
     // Keys and shares cannot be guessed: to count them would only let strangers use up the tries of those who have them.
-    if witness.kind == "passphrase" {
+    if witness == SealName::Passphrase {
         app.generating.pass(context.request.source)?;
     }
-    let Some(keys) = app.generating.add(&nonce, key, witness.threshold, app.barrier.now())? else {
+    let Some(keys) = app.generating.add(&nonce, key, seals.demand(witness)?.threshold, app.barrier.now())? else {
         return status(context);
     };
-    prove(context, witness, keys).await?;
+    if seal_keys::unlock(&seals, witness, keys).await?.is_none() {
+        return Err(Refusal::malformed(format!(
+            "root generation aborted: unable to authenticate: unable to retrieve stored keys: {}",
+            seal_keys::WRONG
+        )));
+    }
     let otp = app.generating.finish(&nonce, app.barrier.now())?;
     let encoded = issue(context, &otp).await?;
     let mut told = status(context)?;
     told["nonce"] = nonce.into();
     told["started"] = true.into();
+    told["required"] = seals.demand(witness)?.threshold.into();
     told["progress"] = told["required"].clone();
     told["complete"] = true.into();
     told["encoded_token"] = encoded.as_str().into();
     told["encoded_root_token"] = encoded.into();
     told["otp_length"] = 0.into();
     Ok(told)
-}
-
-/// Makes sure that `keys` open a seal like `witness`. To try a passphrase takes long, so it is done beside the event loop.
-async fn prove(context: &Context<'_>, witness: SealRecord, keys: Vec<SecretBytes>) -> Result<(), Refusal> {
-    let seal = seal::of_keys(&witness.kind, &keys)?;
-    let app = Arc::clone(&context.worker.app);
-    let proven = tokio::task::spawn_blocking(move || {
-        let reader = app.store.reader().map_err(|_| OpenError::Unreadable)?;
-        seal::prove(&reader, &*seal, witness.recovery)
-    });
-    let proven = proven.await.map_err(|error| Refusal::internal(format!("generate-root: {error}")))?;
-    proven.map_err(|error| match error {
-        OpenError::Seal(CryptoError::WrongKey | CryptoError::Integrity) => Refusal::malformed(
-            "root generation aborted: unable to authenticate: unable to retrieve stored keys: invalid key: failed to decrypt \
-             keys from storage: cipher: message authentication failed",
-        ),
-        other => Refusal::internal(other.to_string()),
-    })
 }
 
 /// A new root token, as it is given out: each of its bytes combined with one of the one-time password.

@@ -1,16 +1,14 @@
 //! `sys/init`, `sys/unseal`, `sys/seal`: from an empty folder to a server that can open its data, and back.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use keyward_crypto::{CryptoError, Seal};
+use keyward_crypto::RootKey;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
-use keyward_state::seal::{self, KEY_FILE, NewSeal, OpenError, OpenedKeys, SealRecord};
+use keyward_state::seal::{self, NewSeal, OpenError, OpenedKeys, SealName, Seals};
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
-use super::{CHANGES, READS, status};
+use super::{CHANGES, READS, seal_keys, status};
 use crate::cluster::unseal::asker;
 use crate::config::SealKind;
 use crate::core::app::Worker;
@@ -57,44 +55,37 @@ async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
     if seal::installation(context.reader())?.is_some() {
         return Err(again(context, kind)?);
     }
-    let (new_seal, recovery) = match kind {
+    // Vault's clients send zeros for the shares that they do not want.
+    let recovers =
+        kind == SealKind::KeyFile || given(context, "recovery_shares")? || given(context, "recovery_threshold")?;
+    let recovery = || if recovers { shape(context, "recovery_shares", "recovery_threshold") } else { Ok(None) };
+    let new_seal = match kind {
         SealKind::Shamir => {
-            refuse_given(context, &["recovery_shares", "recovery_threshold"], "shamir")?;
             let (shares, threshold) = shape(context, "secret_shares", "secret_threshold")?
                 .ok_or_else(|| bad_shape("shares must be at least one"))?;
-            (NewSeal::Shamir { shares, threshold }, None)
+            NewSeal::Shamir { shares, threshold }
         }
         SealKind::KeyFile => {
             refuse_given(context, &["secret_shares", "secret_threshold"], kind.name())?;
             let key = key_file::ensure(&context.worker.app.config, context.worker.app.barrier.entropy())
                 .map_err(|error| Refusal::malformed(error.to_string()))?;
-            (NewSeal::KeyFile(key), shape(context, "recovery_shares", "recovery_threshold")?)
+            NewSeal::KeyFile(key)
         }
         SealKind::Passphrase => {
             refuse_given(context, &["secret_shares", "secret_threshold"], kind.name())?;
-            if given(context, "recovery_shares")? || given(context, "recovery_threshold")? {
-                return Err(Refusal::malformed(
-                    "recovery shares are for a server that unseals itself by a key file; one that is sealed by a passphrase could not use them: leave recovery_shares and recovery_threshold out",
-                ));
-            }
             let passphrase = context.params.string("passphrase")?.filter(|text| !text.is_empty()).ok_or_else(|| {
                 Refusal::malformed("this server is sealed by a passphrase: `passphrase` must be given")
             })?;
             let passphrase = SecretBytes::new(passphrase.as_bytes().to_vec());
-            (NewSeal::Passphrase(passphrase), None)
+            NewSeal::Passphrase(passphrase)
         }
     };
-    let done = boot::initialise(context.worker, context.request.id, new_seal, recovery, None).await?;
-    let hexes = |keys: &[SecretBytes]| keys.iter().map(|key| hex::encode(key.expose())).collect::<Vec<_>>();
-    let base64s = |keys: &[SecretBytes]| keys.iter().map(|key| STANDARD.encode(key.expose())).collect::<Vec<_>>();
-    let mut body = json!({
-        "keys": hexes(&done.keys),
-        "keys_base64": base64s(&done.keys),
-        "root_token": done.root_token.expose(),
-    });
+    let done = boot::initialise(context.worker, context.request.id, new_seal, recovery()?, None).await?;
+    let mut body = json!({});
+    seal_keys::disclose(&mut body, "keys", &done.keys);
+    body["root_token"] = done.root_token.expose().as_str().into();
     if !done.recovery_keys.is_empty() {
-        body["recovery_keys"] = json!(hexes(&done.recovery_keys));
-        body["recovery_keys_base64"] = json!(base64s(&done.recovery_keys));
+        seal_keys::disclose(&mut body, "recovery_keys", &done.recovery_keys);
     }
     if kind == SealKind::Shamir {
         context.worker.app.seal(); // Vault's rule: whoever holds the shares shows that they work
@@ -133,12 +124,12 @@ fn refuse_given(context: &Context<'_>, fields: &[&str; 2], kind: &str) -> Result
     Ok(())
 }
 
-fn bad_shape(why: &str) -> Refusal {
+pub(super) fn bad_shape(why: &str) -> Refusal {
     Refusal::malformed(format!("invalid seal configuration: {why}"))
 }
 
 /// Shares and threshold as asked for; `None` if neither was.
-fn shape(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
+pub(super) fn shape(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
     let pgp = context.params.strings(if shares == "secret_shares" { "pgp_keys" } else { "recovery_pgp_keys" })?;
     let (asked, needed) = (context.params.int(shares)?, context.params.int(threshold)?);
     if asked.is_none() && needed.is_none() {
@@ -173,8 +164,8 @@ async fn unseal(context: &Context<'_>) -> Result<Answer, Refusal> {
         app.unsealing.reset();
         return Ok(Answer::bare(200, &status::seal_status(context.worker)?));
     }
-    let records = seal::records(context.reader())?;
-    let key_file = records.iter().find(|record| record.opens_at_start(app.cluster.node()));
+    let seals = Seals::load(context.reader())?;
+    let key_file = seals.key_file_of(app.cluster.node()).filter(|_| seals.names() == [SealName::KeyFile]);
     let given = context.params.string("key")?.filter(|key| !key.is_empty()).ok_or_else(|| match key_file {
         Some(_) if app.barrier.is_sealed() => Refusal::malformed(BY_KEY_FILE),
         _ => Refusal::malformed("'key' must be specified in request body as JSON, or 'reset' set to true"),
@@ -182,29 +173,21 @@ async fn unseal(context: &Context<'_>) -> Result<Answer, Refusal> {
     if migrates {
         return Err(Refusal::malformed("can't perform a seal migration, no migration seal found"));
     }
-    let of_people = records.iter().find(|record| record.kind != KEY_FILE);
-    let is_passphrase = of_people.is_some_and(|record| record.kind == "passphrase");
-    let key = if is_passphrase { SecretBytes::new(given.as_bytes().to_vec()) } else { decoded(&given)? };
-    if records.is_empty() {
+    if !seals.has(SealName::Passphrase) {
+        seal_keys::decoded(&given)?;
+    }
+    if seals.names().is_empty() {
         return Err(Refusal::malformed("Vault is not initialized"));
     }
     if app.barrier.is_sealed() {
-        let opens = |record: &&SealRecord| {
-            let seal = seal::of_keys(&record.kind, std::slice::from_ref(&key));
-            seal.is_ok_and(|seal| seal::prove(context.reader(), &*seal, false).is_ok())
-        };
-        let record = key_file.filter(opens).or(of_people).ok_or(Refusal::malformed(BY_KEY_FILE))?;
-        if !is_passphrase {
-            check_share(&key)?;
-        }
-        unseal_with(context, key, record).await?;
+        unseal_with(context, &seals, &given).await?;
     }
     Ok(Answer::bare(200, &status::seal_status(context.worker)?))
 }
 
 /// Takes a share or a passphrase, and unseals if that was the last that was needed. One at a time, so that keys in place,
 /// which may have been rotated, are never overwritten. Nobody queues: each would have the whole state read once more.
-async fn unseal_with(context: &Context<'_>, key: SecretBytes, record: &SealRecord) -> Result<(), Refusal> {
+async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Result<(), Refusal> {
     let app = &context.worker.app;
     let Ok(_turn) = app.rotating.try_lock() else {
         return Err(Refusal::Unavailable("the keys are being opened or changed by somebody else; try again".into()));
@@ -212,66 +195,59 @@ async fn unseal_with(context: &Context<'_>, key: SecretBytes, record: &SealRecor
     if !app.barrier.is_sealed() {
         return Ok(());
     }
-    let Some(seal) = complete(context, key, record)? else { return Ok(()) };
-    let keys = open(context, seal, record.recovery).await?;
+    let Some(root) = root_key(context, seals, given).await? else { return Ok(()) };
+    let keys = open(context, root).await?;
     context.record_first().await?;
     app.barrier.unseal(keys, &app.store)?;
+    app.unsealing.reset();
     tracing::info!("people unsealed this node");
     app.cluster.hold.clear();
     keep_hold(context.worker).await;
     Ok(())
 }
 
-/// The seal that a key completes; `None` while shares are missing.
-fn complete(context: &Context<'_>, key: SecretBytes, record: &SealRecord) -> Result<Option<Box<dyn Seal>>, Refusal> {
-    if record.kind != "shamir" {
-        return Ok(Some(seal::of_keys(&record.kind, &[key])?));
-    }
+/// The root key that `given` unlocks; `None` while shares are missing. Unless `with` names the seal, `given` is tried as a key
+/// file and as the passphrase, and then counts as a share.
+async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<Option<RootKey>, Refusal> {
     let app = &context.worker.app;
-    let shares = app.unsealing.add(key, record.threshold, app.barrier.entropy());
-    Ok(shares.map(|shares| seal::of_keys(&record.kind, &shares)).transpose()?)
+    let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::WRONG));
+    let name = match seal_keys::named(context, "with")? {
+        Some(name) => name,
+        None => {
+            let length = seal_keys::decoded(given).map_or(0, |key| key.expose().len());
+            for (name, fits) in [(SealName::KeyFile, length == 32), (SealName::Passphrase, true)] {
+                if fits
+                    && seals.has(name)
+                    && let Some(root) = seal_keys::unlock(seals, name, vec![seal_keys::parse(given, name)?]).await?
+                {
+                    return Ok(Some(root));
+                }
+            }
+            let shares = app.unsealing.seal().filter(|name| seals.has(*name)).or_else(|| seals.of_shares());
+            if seals.has(SealName::Passphrase) {
+                // A mistyped passphrase must not count as a share.
+                shares.filter(|_| matches!(length, 32 | 33)).ok_or_else(wrong)?
+            } else {
+                shares.ok_or(Refusal::malformed(BY_KEY_FILE))?
+            }
+        }
+    };
+    let (threshold, key) = (seals.demand(name)?.threshold, seal_keys::parse(given, name)?);
+    let Some(keys) = app.unsealing.add(name, key, threshold, app.barrier.entropy()) else { return Ok(None) };
+    seal_keys::unlock(seals, name, keys).await?.map(Some).ok_or_else(wrong)
 }
 
-/// The keys that a seal opens. Reads the whole state once, so it runs beside the event loop.
-async fn open(context: &Context<'_>, seal: Box<dyn Seal>, recovery: bool) -> Result<OpenedKeys, Refusal> {
-    let app = std::sync::Arc::clone(&context.worker.app);
-    let opened = tokio::task::spawn_blocking(move || {
-        let reader = app.store.reader().map_err(|_| OpenError::Unreadable)?;
-        seal::open(&reader, &*seal, recovery, app.cluster.node())
-    })
-    .await
-    .map_err(|error| Refusal::internal(format!("unseal: {error}")))?;
-    opened.map_err(|error| match error {
-        OpenError::Seal(CryptoError::WrongKey | CryptoError::Integrity) => Refusal::malformed(
-            "unable to retrieve stored keys: invalid key: failed to decrypt keys from storage: cipher: message authentication failed",
-        ),
+/// The keys that the root key opens. Reads the whole state once, so it runs beside the event loop.
+async fn open(context: &Context<'_>, root: RootKey) -> Result<OpenedKeys, Refusal> {
+    let store = context.worker.app.store.clone();
+    let open = move || seal::open_with(&store.reader().map_err(|_| OpenError::Unreadable)?, root);
+    seal_keys::blocking(open).await?.map_err(|error| match error {
         OpenError::Tampered => {
             tracing::error!("{error}");
             Refusal::Unavailable(error.to_string().into())
         }
         other => Refusal::malformed(other.to_string()),
     })
-}
-
-/// A share or key in hex or base64.
-///
-/// # Errors
-/// It is neither.
-pub(super) fn decoded(text: &str) -> Result<SecretBytes, Refusal> {
-    let bytes = hex::decode(text).ok().filter(|bytes| bytes.len() > 1).or_else(|| STANDARD.decode(text).ok());
-    bytes.map(SecretBytes::new).ok_or_else(|| Refusal::malformed("'key' must be a valid hex or base64 string"))
-}
-
-/// Makes sure that it has a length that a share or key can have.
-///
-/// # Errors
-/// It does not.
-pub(super) fn check_share(share: &SecretBytes) -> Result<(), Refusal> {
-    match share.expose().len() {
-        0..16 => Err(Refusal::malformed("invalid key: key is shorter than minimum 16 bytes")),
-        16..=33 => Ok(()),
-        _ => Err(Refusal::malformed("invalid key: key is longer than maximum 33 bytes")),
-    }
 }
 
 /// Needs update and sudo on `sys/seal`; when sealed already, nothing is left to protect.

@@ -24,6 +24,10 @@ pub mod policy;
 
 pub mod restore;
 
+pub mod rekey;
+
+mod seal_keys;
+
 pub mod status;
 
 pub mod tools;
@@ -49,6 +53,7 @@ pub static ENGINE: Engine = Engine {
         backup::ENDPOINTS,
         restore::ENDPOINTS,
         generate_root::ENDPOINTS,
+        rekey::ENDPOINTS,
         metrics::ENDPOINTS,
         cluster::ENDPOINTS,
         keyring::ENDPOINTS,

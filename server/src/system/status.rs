@@ -2,7 +2,7 @@
 
 use keyward_model::Timestamp;
 use keyward_policy::Operation;
-use keyward_state::seal;
+use keyward_state::seal::{self, SealName, Seals};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
@@ -142,15 +142,15 @@ fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
 /// The state database cannot be read.
 pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     let installation = seal::installation(worker.reader())?;
-    let records = seal::records(worker.reader())?;
+    let seals = Seals::load(worker.reader())?;
     let sealed = worker.app.barrier.is_sealed();
-    let main = records.iter().find(|record| !record.recovery);
-    let recovery = records.iter().find(|record| record.recovery);
-    let shape = recovery.filter(|_| main.is_some_and(|record| record.kind != "shamir")).or(main);
+    let main = seals.primary();
+    let beside_key_file = seals.of_shares().filter(|_| main == Some(SealName::KeyFile));
+    let shape = worker.app.unsealing.seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
     let (progress, nonce) = worker.app.unsealing.progress();
-    let kind = main.map_or(worker.app.config.seal.kind.name(), |record| record.kind.as_str());
+    let kind = main.map_or(worker.app.config.seal.kind.name(), SealName::as_str);
     // Also before there are any, and where nobody asked for them: tools ask for recovery shares or for others by this.
-    let recovers = recovery.is_some() || kind == seal::KEY_FILE;
+    let recovers = shape.is_some_and(|record| record.recovery) || kind == seal::KEY_FILE;
     let mut status = json!({
         "type": kind,
         "initialized": installation.is_some(),
@@ -169,6 +169,7 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
         "keyward_formats": { "known": build::FORMAT, "in_use": worker.tables().ok().map(|tables| tables.format) },
         "keyward_version": build::VERSION,
     });
+    status["keyward_seals"] = json!(seals.names());
     if recovers {
         status["recovery_seal_type"] = json!("shamir");
     }

@@ -2,6 +2,10 @@
 
 pub mod restore;
 
+mod set;
+
+mod change;
+
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -11,6 +15,8 @@ use keyward_model::{Entropy, Id, Secret, SecretBytes, Table, Timestamp};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 
+pub use self::change::Change;
+pub use self::set::{SealName, Seals};
 use crate::draft::{Columns, Draft};
 use crate::error::{StateError, storage};
 
@@ -107,7 +113,7 @@ pub struct Records {
     keyring: Vec<u8>,
 }
 
-/// How a new installation is sealed.
+/// A seal that is to be made.
 #[derive(Debug)]
 pub enum NewSeal {
     /// By the key of a file.
@@ -121,6 +127,29 @@ pub enum NewSeal {
     },
     /// By a passphrase.
     Passphrase(SecretBytes),
+}
+
+impl NewSeal {
+    /// Wraps `root`. Gives the record, and the shares if the seal has any.
+    ///
+    /// # Errors
+    /// The shares cannot be made as asked, or the seal cannot be used.
+    pub fn wrap(
+        self,
+        root: &RootKey,
+        domain: Id,
+        entropy: &dyn Entropy,
+    ) -> Result<(SealRecord, Vec<SecretBytes>), StateError> {
+        let whole = |seal: &dyn Seal| Ok((record(seal, root, domain, (1, 1), false, entropy)?, Vec::new()));
+        match self {
+            Self::KeyFile(key) => whole(&KeyFileSeal::new(key)),
+            Self::Passphrase(passphrase) => whole(&PassphraseSeal::new(passphrase, PassphraseCost::RECOMMENDED)),
+            Self::Shamir { shares, threshold } => {
+                let (seal, shape) = (ShamirSeal::generate(entropy), (shares, threshold));
+                Ok((record(&seal, root, domain, shape, false, entropy)?, split(&seal, shape, entropy)?))
+            }
+        }
+    }
 }
 
 /// Reads the facts of the installation; `None` before init.
@@ -200,23 +229,8 @@ pub fn prepare(
     let domain = Id::random(entropy);
     let root = RootKey::generate(entropy);
     let keyring = Keyring::generate(domain, now, entropy);
-    let mut seals = Vec::new();
-    let keys = match seal {
-        NewSeal::KeyFile(key) => {
-            seals.push(record(&KeyFileSeal::new(key), &root, domain, (1, 1), false, entropy)?);
-            Vec::new()
-        }
-        NewSeal::Passphrase(passphrase) => {
-            let seal = PassphraseSeal::new(passphrase, PassphraseCost::RECOMMENDED);
-            seals.push(record(&seal, &root, domain, (1, 1), false, entropy)?);
-            Vec::new()
-        }
-        NewSeal::Shamir { shares, threshold } => {
-            let seal = ShamirSeal::generate(entropy);
-            seals.push(record(&seal, &root, domain, (shares, threshold), false, entropy)?);
-            split(&seal, (shares, threshold), entropy)?
-        }
-    };
+    let (first, keys) = seal.wrap(&root, domain, entropy)?;
+    let mut seals = vec![first];
     let recovery_keys = match recovery {
         None => Vec::new(),
         Some(shape) => {
@@ -375,6 +389,9 @@ pub enum OpenError {
     /// This seal is not among those of the installation.
     #[error("this installation is sealed by: {0}; configure that seal")]
     OtherSeal(String),
+    /// What was given makes no key of this seal.
+    #[error("{0}")]
+    Keys(StateError),
     /// The seal does not open.
     #[error("the seal does not open: {0}")]
     Seal(CryptoError),

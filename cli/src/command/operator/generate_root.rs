@@ -12,6 +12,7 @@ use keyward_server::core::token::random_text;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::seals::Seal;
 use super::unseal::key_file;
 use crate::client::{Client, Method};
 use crate::command::Session;
@@ -60,6 +61,19 @@ pub(crate) struct GenerateRoot {
     /// The key file of the server, where that opens it [default: that of the server last started here]
     #[arg(long, value_name = "FILE", conflicts_with = "step")]
     key_file: Option<PathBuf>,
+    /// The seal whose keys are entered, if the server has several
+    #[arg(long, value_name = "SEAL")]
+    with: Option<Seal>,
+}
+
+impl GenerateRoot {
+    /// Adds the chosen seal to the request that begins a generation.
+    fn naming_seal(&self, mut body: Value) -> Value {
+        if let Some(seal) = self.with {
+            body["with"] = seal.name().into();
+        }
+        body
+    }
 }
 
 /// Runs one step, or all of them.
@@ -93,7 +107,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
     }
     if arguments.init {
         let body = arguments.otp.as_ref().map_or_else(|| json!({}), |otp| json!({ "otp": otp }));
-        let begun = client.put(ATTEMPT, &body)?.body;
+        let begun = client.put(ATTEMPT, &arguments.naming_seal(body))?.body;
         show(session, &begun)?;
         session.output.hint(
             "\nEach holder gives a share: keyward operator generate-root -nonce=NONCE -\n\
@@ -125,7 +139,7 @@ fn status(client: &Client) -> Result<Value, CliError> {
 /// All steps for one who has everything that it takes, or to whose terminal the holders come.
 fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Result<(), CliError> {
     let status = status(client)?;
-    let what = status["keyward_key"].as_str().unwrap_or("share").to_owned();
+    let what = arguments.with.map(Seal::key).or(status["keyward_key"].as_str()).unwrap_or("share").to_owned();
     if status["started"] == json!(true) {
         return Err(CliError::Server(format!(
             "a root generation is under way already, and whoever began it reads its token\n\
@@ -150,7 +164,7 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
         Some(input::document("-")?)
     };
     let mut lines = given.as_deref().map(|text| text.lines().filter(|line| !line.trim().is_empty()));
-    let begun = client.put(ATTEMPT, &json!({}))?.body;
+    let begun = client.put(ATTEMPT, &arguments.naming_seal(json!({})))?.body;
     let otp = Secret::new(cell(&begun["otp"]));
     let required = begun["required"].as_u64().unwrap_or(1);
     let mut progress = 0;

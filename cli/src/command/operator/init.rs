@@ -17,8 +17,7 @@ pub(crate) struct Init {
     /// Shares that unseal together [default: 3]
     #[arg(long, short = 't', value_name = "NUMBER")]
     key_threshold: Option<u64>,
-    /// Shares of the recovery key, for a server that is sealed by a key file: they open it if the file is lost. With
-    /// other seals there are none
+    /// Shares of the recovery key: they open the server if its key file, passphrase or shares are lost
     #[arg(long, value_name = "NUMBER")]
     recovery_shares: Option<u64>,
     /// Recovery shares that count together

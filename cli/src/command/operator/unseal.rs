@@ -7,6 +7,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::seals::Seal;
 use crate::client::Client;
 use crate::command::{Session, status};
 use crate::error::CliError;
@@ -21,6 +22,9 @@ pub(crate) struct Unseal {
     /// The key file of the server [default: that of the server last started here]
     #[arg(long, value_name = "FILE", conflicts_with = "share")]
     key_file: Option<PathBuf>,
+    /// The seal that the key belongs to; needed for recovery shares where there are unseal shares, too
+    #[arg(long, value_name = "SEAL", conflicts_with = "key_file")]
+    with: Option<Seal>,
     /// Forget the shares given so far
     #[arg(long)]
     reset: bool,
@@ -32,15 +36,20 @@ pub(crate) struct Unseal {
 /// Refused, or nothing to give.
 pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), CliError> {
     let client = session.client_with(None)?;
-    let body = match arguments.share.as_deref() {
+    let mut body = match arguments.share.as_deref() {
         _ if arguments.reset => json!({"reset": true}),
         Some("-") => json!({"key": input::secret(PROMPT)?.as_str()}),
         Some(share) => {
             session.exposed(&["the key share".to_owned()], "leave it out and it is asked for");
             json!({"key": share.trim()})
         }
+        None if arguments.with == Some(Seal::KeyFile) => json!({"key": key_file(session, &client, None)?.as_str()}),
+        None if arguments.with.is_some() => json!({"key": input::secret(PROMPT)?.as_str()}),
         None => json!({"key": key(session, &client, arguments.key_file.as_deref())?.as_str()}),
     };
+    if let Some(seal) = arguments.with {
+        body["with"] = seal.name().into();
+    }
     let answer = client.put("sys/unseal", &body)?;
     status::show(session, &answer.body, &Value::Null)
 }
@@ -49,10 +58,10 @@ const PROMPT: &str = "unseal key or passphrase";
 
 fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroizing<String>, CliError> {
     let status = client.get("sys/seal-status", &[]).ok().flatten().map_or(Value::Null, |answer| answer.body);
-    let has_shares = status["n"].as_u64() > Some(1);
+    let has_other = status["n"].as_u64() > Some(1) || status["keyward_seals"].get(1).is_some();
     // Recovery shares are for a server that its file does not open any more, also if there is one.
     if given.is_none()
-        && has_shares
+        && has_other
         && !io::stdin().is_terminal()
         && let Ok(share) = input::secret(PROMPT)
     {
@@ -60,7 +69,7 @@ fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroi
     }
     let by_file = given.is_some() || (status["type"] == "keyfile" && status["sealed"] == json!(true));
     match by_file.then(|| key_file(session, client, given)) {
-        Some(Err(_)) if given.is_none() && has_shares => input::secret("recovery share"),
+        Some(Err(_)) if given.is_none() && has_other => input::secret("recovery share, unseal key or passphrase"),
         Some(found) => found,
         None => input::secret(PROMPT),
     }

@@ -1,0 +1,159 @@
+//! `operator rekey`: new keys for a seal, or another kind of seal.
+
+pub(super) mod ceremony;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::seals::{self, Seal};
+use crate::command::Session;
+use crate::error::CliError;
+use crate::input;
+
+/// Without a step, the present keys are asked for one after the other, or read from standard input, one a line.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+New shares, a new passphrase or new key files, whichever the server has:
+  keyward operator rekey
+Another kind of seal:
+  keyward operator rekey -seal=shamir -key-shares=5 -key-threshold=3
+After a key was lost:
+  keyward operator rekey -with=recovery
+Each holder at a terminal of their own; the last one gets the new shares:
+  keyward operator rekey -init -verify
+  keyward operator rekey -nonce=NONCE
+  keyward operator rekey -verify")]
+pub(crate) struct Rekey {
+    /// With -nonce: the key; without it, or with `-`, it is asked for or read from standard input
+    #[arg(requires = "nonce")]
+    key: Option<String>,
+    /// The seal that gets new keys; a kind that the server lacks replaces its present seal
+    #[arg(long, value_name = "SEAL")]
+    seal: Option<Seal>,
+    /// As in Vault: `recovery` is the same as -seal=recovery
+    #[arg(long, value_parser = ["barrier", "recovery"], conflicts_with = "seal")]
+    target: Option<String>,
+    /// Replace the key file of this node only
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    #[command(flatten)]
+    keys: NewKeys,
+    #[command(flatten)]
+    proof: Proof,
+    /// Give a key to the rekey of this nonce
+    #[arg(long, value_name = "NONCE", conflicts_with = "init")]
+    nonce: Option<String>,
+    /// Enter new shares, which puts them into effect; with -init, demand that
+    #[arg(long)]
+    verify: bool,
+    /// Show the rekey in progress
+    #[arg(long, conflicts_with_all = ["init", "cancel"])]
+    status: bool,
+    /// End the rekey in progress; with -verify, only restart its verification
+    #[arg(long, conflicts_with = "init")]
+    cancel: bool,
+}
+
+/// The keys of a new seal.
+#[derive(Args, Debug)]
+pub(crate) struct NewKeys {
+    /// Number of new shares [default: as now, or 5]
+    #[arg(long, short = 'n', value_name = "NUMBER")]
+    key_shares: Option<u64>,
+    /// New shares that open the seal together [default: as now, or 3]
+    #[arg(long, short = 't', value_name = "NUMBER")]
+    key_threshold: Option<u64>,
+    /// A file with the new passphrase; at a terminal it is asked for otherwise
+    #[arg(long, value_name = "FILE")]
+    new_passphrase_file: Option<String>,
+}
+
+/// How a change of seals is authorised.
+#[derive(Args, Debug)]
+pub(crate) struct Proof {
+    /// The present seal whose keys are entered
+    #[arg(long, value_name = "SEAL")]
+    with: Option<Seal>,
+    /// Authorise with this key file of a node
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Only begin, and show the nonce for `keyward operator rekey -nonce`
+    #[arg(long)]
+    init: bool,
+}
+
+/// Runs one step, or all of them.
+///
+/// # Errors
+/// Refused, or arguments that cannot be used.
+pub(crate) fn run(session: &mut Session, arguments: &Rekey) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    if arguments.cancel {
+        return ceremony::cancel(session, &client, arguments.verify);
+    }
+    if arguments.status {
+        return ceremony::show(session, &ceremony::status(&client, arguments.verify)?);
+    }
+    if arguments.nonce.is_some() || (arguments.verify && !arguments.proof.init) {
+        return ceremony::contribute(session, &client, arguments);
+    }
+    let seals = seals::read(&client)?;
+    let mut regular = vec![Seal::KeyFile, Seal::Shamir, Seal::Passphrase];
+    regular.retain(|seal| seal.find(&seals).is_some());
+    let only = |otherwise: &str| match regular[..] {
+        [seal] => Ok(seal),
+        _ => Err(CliError::Usage(format!("this server has several seals: {otherwise}"))),
+    };
+    let seal = match arguments.seal {
+        Some(seal) => seal,
+        None if arguments.target.as_deref() == Some("recovery") => Seal::Recovery,
+        None => only("name one with -seal")?,
+    };
+    let replaces = seal != Seal::Recovery && !regular.contains(&seal);
+    let remove = replaces.then(|| only("use `keyward operator seals add` and `seals remove`")).transpose()?;
+    let mut request = arguments.keys.request(seal, &seals)?;
+    if let Some(remove) = remove {
+        request["remove"] = remove.name().into();
+    }
+    if let Some(node) = &arguments.node {
+        request["node"] = node.as_str().into();
+    }
+    if arguments.proof.init {
+        request["require_verification"] = arguments.verify.into(); // as scripts for `vault` expect it
+    }
+    ceremony::begin(session, &client, request, &arguments.proof)
+}
+
+impl NewKeys {
+    /// The request that gives `seal` these keys.
+    pub(super) fn request(&self, seal: Seal, seals: &Value) -> Result<Value, CliError> {
+        let mut request = json!({ "seal": seal.name(), "require_verification": true });
+        if matches!(seal, Seal::Shamir | Seal::Recovery) {
+            let now = |field: &str| seal.find(seals).and_then(|seal| seal[field].as_u64());
+            request["secret_shares"] = self.key_shares.or(now("shares")).unwrap_or(5).into();
+            request["secret_threshold"] = self.key_threshold.or(now("threshold")).unwrap_or(3).into();
+        } else if self.key_shares.or(self.key_threshold).is_some() {
+            let text = format!("a {} has no shares: name the seal `shamir` or `recovery`", seal.key());
+            return Err(CliError::Usage(text));
+        }
+        if seal == Seal::Passphrase {
+            request["passphrase"] = self.passphrase()?.as_str().into();
+        } else if self.new_passphrase_file.is_some() {
+            return Err(CliError::Usage("-new-passphrase-file is for the seal `passphrase`".into()));
+        }
+        Ok(request)
+    }
+
+    fn passphrase(&self) -> Result<Zeroizing<String>, CliError> {
+        const NAME: &str = "new passphrase";
+        match (input::stand_in(NAME), &self.new_passphrase_file) {
+            (Some(name), _) => Ok(name),
+            (None, Some(file)) => Ok(Zeroizing::new(input::document(file)?.trim().to_owned())),
+            (None, None) if input::is_attended() => input::new_secret(NAME),
+            (None, None) => Err(CliError::Usage("without a terminal, give -new-passphrase-file=FILE".into())),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The client's side of a change of seals: begin, enter the present keys, show the new shares, enter those again.
+
+use std::io::{self, IsTerminal as _};
+
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::{Proof, Rekey};
+use crate::client::{Client, Method};
+use crate::command::Session;
+use crate::command::operator::seals::{self, Seal};
+use crate::command::operator::unseal::key_file;
+use crate::error::CliError;
+use crate::input;
+use crate::output::{Format, cell};
+
+const INIT: &str = "sys/rekey/init";
+const UPDATE: &str = "sys/rekey/update";
+const VERIFY: &str = "sys/rekey/verify";
+
+type Keys = Vec<Zeroizing<String>>;
+
+/// Begins the change that `request` describes and, unless `-init` was given, goes through its steps.
+pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, proof: &Proof) -> Result<(), CliError> {
+    let running = status(client, false)?;
+    if running["started"] == true {
+        return Err(CliError::Server(format!(
+            "a rekey is in progress: {}\nsee it with `keyward operator rekey -status`, or end it with -cancel",
+            cell(&running["keyward_change"])
+        )));
+    }
+    if let Some(with) = proof.with.or(proof.key_file.as_ref().map(|_| Seal::KeyFile)) {
+        request["with"] = with.name().into();
+    }
+    let begun = client.put(INIT, &request)?.body;
+    if proof.init {
+        show(session, &begun)?;
+        session.output.hint(&format!("\nEach holder runs: keyward operator rekey -nonce={}", cell(&begun["nonce"])));
+        return Ok(());
+    }
+    let (what, required) = (cell(&begun["keyward_key"]), begun["required"].as_u64().unwrap_or(1));
+    let authorised = read_keys(session, client, &what, required, proof)
+        .and_then(|keys| send(session, client, UPDATE, &begun["nonce"], &keys))
+        .and_then(|answer| match answer["complete"].as_bool() {
+            Some(true) => Ok(answer),
+            _ => Err(CliError::Usage(format!("too few keys: {required} are needed ({what}), one a line"))),
+        });
+    let answer = authorised.inspect_err(|_| {
+        // Somebody else may have begun another rekey meanwhile.
+        if status(client, false).is_ok_and(|now| now["nonce"] == begun["nonce"]) {
+            client.send(Method::Delete, INIT, &[], None).ok();
+        }
+    })?;
+    report(session, client, &begun, &answer)?;
+    if answer["verification_required"] != true || !input::is_attended() {
+        return Ok(());
+    }
+    let keys = read_keys(session, client, "new share", begun["t"].as_u64().unwrap_or(1), proof)?;
+    let answer = send(session, client, VERIFY, &answer["verification_nonce"], &keys)?;
+    report(session, client, &begun, &answer)
+}
+
+/// Gives keys to the rekey in progress: present ones, or with `-verify` new shares.
+pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rekey) -> Result<(), CliError> {
+    let running = status(client, false)?;
+    if running["started"] != true {
+        return Err(CliError::Server(
+            "no rekey is in progress: it is complete, was cancelled, or ended with a restart or a change of leader\n\
+             `keyward operator seals check` tells whether keys are valid"
+                .into(),
+        ));
+    }
+    let (path, what) =
+        if arguments.verify { (VERIFY, "new share".into()) } else { (UPDATE, cell(&running["keyward_key"])) };
+    if input::is_attended() {
+        session.output.hint(&format!("This key agrees to: {}", cell(&running["keyward_change"])));
+    }
+    let keys = match arguments.key.as_deref() {
+        None | Some("-") => read_keys(session, client, &what, 1, &arguments.proof)?,
+        Some(key) => {
+            session.exposed(&["the key".to_owned()], "leave it out and it is asked for");
+            vec![Zeroizing::new(key.trim().to_owned())]
+        }
+    };
+    let nonce = arguments.nonce.as_deref().map_or_else(|| running["verification_nonce"].clone(), Value::from);
+    let answer = send(session, client, path, &nonce, &keys)?;
+    report(session, client, &running, &answer)
+}
+
+/// Ends the rekey, or restarts its verification.
+pub(super) fn cancel(session: &mut Session, client: &Client, verification: bool) -> Result<(), CliError> {
+    client.send(Method::Delete, if verification { VERIFY } else { INIT }, &[], None)?;
+    session.output.say(if verification { "the verification starts again" } else { "no rekey is in progress any more" })
+}
+
+/// The state of the rekey, or of its verification.
+pub(super) fn status(client: &Client, verification: bool) -> Result<Value, CliError> {
+    Ok(client.get(if verification { VERIFY } else { INIT }, &[])?.map_or(Value::Null, |answer| answer.body))
+}
+
+/// Prints what [`status`] gave.
+pub(super) fn show(session: &mut Session, status: &Value) -> Result<(), CliError> {
+    let text = |name: &str| status[name].as_str().unwrap_or_default().to_owned();
+    let shares = if status["n"] == 0 { String::new() } else { format!("{} of {}", status["t"], status["n"]) };
+    let rows = [
+        ("Started", cell(&status["started"])),
+        ("Change", text("keyward_change")),
+        ("Nonce", text("nonce")),
+        ("Needs", text("keyward_key")),
+        ("Progress", format!("{}/{}", status["progress"], status.get("required").unwrap_or(&status["t"]))),
+        ("New Shares", shares),
+        ("Verification Nonce", text("verification_nonce")),
+    ];
+    let rows = rows.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| vec![name.into(), value]);
+    session.output.rows(status, &["Key", "Value"], &rows.collect::<Vec<_>>())
+}
+
+/// The key file, `count` keys from the terminal, or all lines of standard input.
+fn read_keys(session: &Session, client: &Client, what: &str, count: u64, proof: &Proof) -> Result<Keys, CliError> {
+    if what == Seal::KeyFile.key() {
+        return Ok(vec![key_file(session, client, proof.key_file.as_deref())?]);
+    }
+    if io::stdin().is_terminal() || input::stand_in(what).is_some() {
+        let prompt = |number| if count == 1 { what.to_owned() } else { format!("{what} {number} of {count}") };
+        return (1..=count).map(|number| input::secret(&prompt(number))).collect();
+    }
+    let text = input::document("-")?;
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+    // A share may still have the label that it was printed with.
+    let labelled = what != Seal::Passphrase.key();
+    let keys = lines.map(|line| line.rsplit_once(": ").filter(|_| labelled).map_or(line, |(_, share)| share));
+    let keys: Keys = keys.map(|key| Zeroizing::new(key.to_owned())).collect();
+    if keys.is_empty() { Err(CliError::Usage(format!("nothing was given for the {what}"))) } else { Ok(keys) }
+}
+
+/// Sends keys until the phase is complete; gives the last answer.
+fn send(session: &mut Session, client: &Client, path: &str, nonce: &Value, keys: &Keys) -> Result<Value, CliError> {
+    let mut answer = Value::Null;
+    for key in keys {
+        let sent = client.put(path, &json!({ "key": key.as_str(), "nonce": nonce })).inspect_err(|error| {
+            if !matches!(error, CliError::Refused(refusal) if matches!(refusal.status, 400 | 403 | 429)) {
+                session.output.hint(
+                    "The change may have been made. Keep the old and the new keys until `keyward operator seals check` \
+                     accepts one of them.\n\
+                     If `keyward operator seals list` shows `previous`, repeat the rekey now with -with=previous.",
+                );
+            }
+        });
+        answer = sent?.body;
+        if answer["complete"] == true {
+            break;
+        }
+    }
+    Ok(answer)
+}
+
+/// Prints the answer to a key: progress, new shares, or that the change is made.
+fn report(session: &mut Session, client: &Client, rekey: &Value, answer: &Value) -> Result<(), CliError> {
+    if answer["complete"] != true {
+        return show(session, answer);
+    }
+    if session.output.format() != Format::Table || session.output.field().is_some() {
+        session.output.document(answer)?;
+    } else {
+        let label = if rekey["keyward_seal"] == Seal::Recovery.name() { "Recovery Key" } else { "Unseal Key" };
+        for (index, share) in answer["keys_base64"].as_array().into_iter().flatten().enumerate() {
+            session.output.text(&format!("{label} {}: {}\n", index + 1, cell(share)))?;
+        }
+    }
+    if answer["verification_required"] == true {
+        session.output.hint(&format!(
+            "\nThese shares are not shown again, and are NOT VALID YET.\n\
+             Store them, then enter {} of them to put them into effect: keyward operator rekey -verify",
+            rekey["t"]
+        ));
+        return Ok(());
+    }
+    if rekey["keyward_seal"] == Seal::KeyFile.name() {
+        seals::await_key_files(session, client);
+    } else {
+        session.output.hint(&format!("Done: {}.", cell(&rekey["keyward_change"])));
+    }
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! `operator seals`: the seals of an installation, any one of which opens it.
+
+use std::time::Duration;
+
+use clap::{Subcommand, ValueEnum};
+use serde_json::{Value, json};
+
+use super::rekey::{NewKeys, Proof, ceremony};
+use crate::client::{self, Client};
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::cell;
+
+/// How often, and at what interval, the command looks whether the nodes have enrolled their key files.
+const ROLLOUT_POLLS: usize = 25;
+const ROLLOUT_PAUSE: Duration = Duration::from_millis(200);
+
+/// What to do with the seals.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Show the seals
+    List,
+    /// Add a seal beside the others
+    Add {
+        /// The kind of the new seal
+        seal: Seal,
+        #[command(flatten)]
+        keys: NewKeys,
+        #[command(flatten)]
+        proof: Proof,
+    },
+    /// Remove a seal, with the keys of one that stays
+    Remove {
+        /// The seal to remove
+        seal: Seal,
+        #[command(flatten)]
+        proof: Proof,
+    },
+    /// Test shares, a passphrase or a key file without sealing the server
+    Check(Proof),
+}
+
+/// A seal as the command line names it.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Seal {
+    #[value(name = "key_file", aliases = ["keyfile", "key-file"])]
+    KeyFile,
+    Shamir,
+    Passphrase,
+    Recovery,
+    #[value(hide = true)]
+    Previous,
+}
+
+impl Seal {
+    /// The name in the API.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::KeyFile => "keyfile",
+            Self::Shamir => "shamir",
+            Self::Passphrase => "passphrase",
+            Self::Recovery => "recovery",
+            Self::Previous => "previous",
+        }
+    }
+
+    /// What one of its keys is called in a prompt.
+    pub(super) fn key(self) -> &'static str {
+        match self {
+            Self::KeyFile => "key file",
+            Self::Passphrase => "passphrase",
+            Self::Recovery => "recovery share",
+            Self::Shamir | Self::Previous => "share",
+        }
+    }
+
+    /// Its entry in what [`read`] gave.
+    pub(super) fn find(self, seals: &Value) -> Option<&Value> {
+        seals["seals"].as_array()?.iter().find(|seal| seal["name"] == self.name())
+    }
+}
+
+/// Runs one of them.
+///
+/// # Errors
+/// Refused, or arguments that cannot be used.
+pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
+    let client = session.client()?.plain();
+    let seals = read(&client)?;
+    let (request, proof) = match command {
+        Command::List => return list(session, &seals),
+        Command::Add { seal, .. } if seal.find(&seals).is_some() => {
+            let name = seal.name();
+            return Err(CliError::Server(format!(
+                "the seal `{name}` exists already; to replace its keys: keyward operator rekey -seal={name}"
+            )));
+        }
+        Command::Add { seal, keys, proof } => (keys.request(*seal, &seals)?, proof),
+        Command::Remove { seal, proof } => (json!({ "remove": seal.name() }), proof),
+        Command::Check(proof) => (json!({ "check": true }), proof),
+    };
+    ceremony::begin(session, &client, request, proof)
+}
+
+/// The data of `sys/seals`.
+pub(super) fn read(client: &Client) -> Result<Value, CliError> {
+    let absent = || CliError::Absent("this server cannot change its seals: upgrade it".into(), None);
+    client.get("sys/seals", &[])?.map(|mut answer| answer.body["data"].take()).ok_or_else(absent)
+}
+
+/// Waits a few seconds for the nodes to enrol their new key files, and says which have not.
+pub(super) fn await_key_files(session: &mut Session, client: &Client) {
+    let mut waiting = None;
+    for _ in 0..ROLLOUT_POLLS {
+        client::pause(ROLLOUT_PAUSE);
+        // The change is made; a holder's token may lack the right to list the seals.
+        waiting =
+            read(client).map_or(Some("`keyward operator seals list` shows the progress.".into()), |s| pending(&s));
+        if waiting.is_none() {
+            break;
+        }
+    }
+    session.output.hint(waiting.as_deref().unwrap_or("Every node has its key file."));
+    session.output.hint(
+        "Copy the new key files to a safe place: new backups need one of them.\n\
+         A replaced key stays beside the new one as *.old.N: move it off the node, and keep it for older backups.",
+    );
+}
+
+fn pending(seals: &Value) -> Option<String> {
+    let nodes = seals["pending_key_files"].as_array().filter(|nodes| !nodes.is_empty())?;
+    Some(format!(
+        "No new key file yet on: {}. The old keys stay valid until then.\n\
+         Start and unseal these nodes; if they are unsealed, their logs name the cause.",
+        nodes.iter().map(cell).collect::<Vec<_>>().join(", ")
+    ))
+}
+
+fn list(session: &mut Session, seals: &Value) -> Result<(), CliError> {
+    let row = |seal: &Value| {
+        let name = cell(&seal["name"]);
+        let keys = match name.as_str() {
+            "keyfile" => "a key file on each node".to_owned(),
+            "passphrase" => "the passphrase".to_owned(),
+            _ => format!("{} of {} shares", seal["threshold"], seal["shares"]),
+        };
+        let state = match name.as_str() {
+            "previous" => "ends after an hour, or with `keyward operator seals check`",
+            _ if seal["retiring"] == true => "ends when every node has its key file",
+            _ => "active",
+        };
+        vec![name, keys, state.to_owned()]
+    };
+    let rows: Vec<_> = seals["seals"].as_array().into_iter().flatten().map(row).collect();
+    session.output.rows(seals, &["Seal", "Opened By", "State"], &rows)?;
+    if let Some(text) = pending(seals) {
+        session.output.hint(&text);
+    }
+    Ok(())
+}

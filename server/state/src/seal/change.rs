@@ -1,0 +1,216 @@
+//! Changes of the set of seals. No change leaves a member without a regular seal that opens it.
+//!
+//! The root key stays the same, so a change rewrites one row and is atomic. Key files are the exception: only its node can
+//! read a key file, so each member enrols its own, and a seal that key files replace stays until the last member has.
+
+use std::fmt;
+
+use keyward_model::Id;
+
+use super::{SealName, SealRecord, Seals};
+use crate::error::StateError;
+
+/// A change of seals. With neither `set` nor `remove` it only proves that the keys of `with` are at hand.
+#[derive(Debug, Clone, Copy)]
+pub struct Change {
+    /// The seal that is added, or gets new keys.
+    pub set: Option<SealName>,
+    /// The seal that is removed.
+    pub remove: Option<SealName>,
+    /// The seal whose keys authorise the change.
+    pub with: SealName,
+    /// Limits new key files to this member.
+    pub node: Option<Id>,
+    /// Whether new shares are entered again before they take effect.
+    pub verified: bool,
+}
+
+impl Seals {
+    /// Whether `change` may be made in a cluster of `members`.
+    ///
+    /// # Errors
+    /// Why not, and what to do.
+    pub fn check(&self, change: &Change, members: &[Id]) -> Result<(), StateError> {
+        let refuse = |text: &'static str| Err(StateError::invalid(text));
+        let authority = self.demand(change.with)?;
+        if [change.set, change.remove].contains(&Some(SealName::Previous)) {
+            return refuse("previous shares end when the new ones are entered: keyward operator seals check");
+        }
+        if change.with == SealName::Previous && (change.set, change.remove) != (Some(authority.name()), None) {
+            return refuse("previous shares can only repeat the rekey that replaced them");
+        }
+        let Some(remove) = change.remove else { return Ok(()) };
+        if remove != SealName::KeyFile || !self.has_rollout() {
+            self.demand(remove)?;
+        }
+        let opens_all = |name: SealName| match name {
+            SealName::KeyFile => members.iter().all(|member| self.key_file_of(*member).is_some()),
+            other => other.is_regular(),
+        };
+        match change.set {
+            Some(set) if set != remove && set.is_regular() && remove.is_regular() => Ok(()),
+            Some(_) => refuse("only one of key_file, shamir and passphrase can replace another of them"),
+            None if !self.names().into_iter().any(|name| name != remove && opens_all(name)) => refuse(
+                "without this seal a node would have no key file, shares or passphrase: add another seal first, or replace \
+                 this one with `keyward operator rekey -seal=KIND`",
+            ),
+            None if change.with == remove => {
+                refuse("a seal is removed with the keys of a seal that stays: name that one in `with`")
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Makes a change that the keys of `change.with` authorised. `record` is the new one for shares or a passphrase.
+    ///
+    /// # Errors
+    /// As [`Seals::check`].
+    pub fn apply(&mut self, change: &Change, record: Option<&SealRecord>, members: &[Id]) -> Result<(), StateError> {
+        self.check(change, members)?;
+        self.update_previous(change);
+        if change.set == Some(SealName::KeyFile) {
+            let rollout = self.transition.rollout.get_or_insert_default();
+            let meant = |member: &Id| change.node.is_none_or(|node| node == *member);
+            rollout.outdated.retain(|member| !meant(member));
+            rollout.outdated.extend(members.iter().copied().filter(meant));
+            rollout.retiring.retain(|name| Some(*name) != change.remove);
+            rollout.retiring.extend(change.remove);
+            return Ok(());
+        }
+        if change.set != record.map(SealRecord::name) {
+            return Err(StateError::internal("a change of seals lacks its record"));
+        }
+        let touched = |name: SealName| [change.set, change.remove].contains(&Some(name));
+        self.replace(|old| touched(old.name()), record.cloned());
+        self.transition.rollout.take_if(|_| touched(SealName::KeyFile));
+        if let Some(rollout) = &mut self.transition.rollout {
+            rollout.retiring.retain(|name| !touched(*name));
+        }
+        Ok(())
+    }
+
+    /// Whether members are enrolling key files.
+    pub fn has_rollout(&self) -> bool {
+        self.transition.rollout.is_some()
+    }
+
+    /// Whether `node` has yet to enrol a new key file.
+    pub fn awaits(&self, node: Id) -> bool {
+        let rollout = self.transition.rollout.as_ref();
+        rollout.is_some_and(|rollout| rollout.outdated.contains(&node) || self.key_file_of(node).is_none())
+    }
+
+    /// Whether this seal is removed when the last member has enrolled its key file.
+    pub fn is_retiring(&self, name: SealName) -> bool {
+        self.transition.rollout.as_ref().is_some_and(|rollout| rollout.retiring.contains(&name))
+    }
+
+    /// Takes the record of the new key file of `node`, if one is awaited.
+    pub fn enrol(&mut self, node: Id, record: SealRecord) {
+        if self.awaits(node) {
+            self.replace(|old| old.opens_at_start(node), Some(record));
+        }
+        if let Some(rollout) = &mut self.transition.rollout {
+            rollout.outdated.retain(|member| *member != node);
+        }
+    }
+
+    /// Ends the rollout of key files if all `members` have enrolled.
+    pub fn finish_rollout(&mut self, members: &[Id]) {
+        let is_done = self.has(SealName::KeyFile) && !members.iter().any(|member| self.awaits(*member));
+        if let Some(rollout) = self.transition.rollout.take_if(|_| is_done) {
+            self.records.retain(|record| !rollout.retiring.contains(&record.name()));
+            self.transition.previous.take_if(|previous| rollout.retiring.contains(&previous.name()));
+        }
+    }
+
+    /// Removes the previous shares, if they still are those of `record`.
+    pub fn expire_previous(&mut self, record: &SealRecord) {
+        self.transition.previous.take_if(|previous| previous.wrapped == record.wrapped);
+    }
+
+    /// Keeps the authorising shares if they replace themselves without verification: they may be all that the operator has.
+    fn update_previous(&mut self, change: &Change) {
+        let authority = self.get(change.with).filter(|record| record.kind == "shamir").cloned();
+        let named = [change.set, change.remove, Some(change.with)];
+        self.transition.previous.take_if(|previous| named.contains(&Some(previous.name())));
+        if let Some(record) = authority.filter(|record| !change.verified && change.set == Some(record.name())) {
+            self.transition.previous = Some(record);
+        }
+    }
+
+    /// The new record takes the position of the first old one, so that the primary seal stays the primary one.
+    fn replace(&mut self, is_old: impl Fn(&SealRecord) -> bool, new: Option<SealRecord>) {
+        let at = self.records.iter().position(&is_old).unwrap_or(self.records.len());
+        self.records.retain(|record| !is_old(record));
+        if let Some(new) = new {
+            self.records.insert(at, new);
+        }
+    }
+}
+
+/// What the holders of keys agree to.
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.set, self.remove) {
+            (Some(set), Some(remove)) => write!(f, "replace seal {remove} by {set}"),
+            (Some(set), None) => write!(f, "new keys for seal {set}"),
+            (None, Some(remove)) => write!(f, "remove seal {remove}"),
+            (None, None) => write!(f, "check seal {}", self.with),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SealName::{KeyFile, Passphrase, Previous, Recovery, Shamir};
+    use super::*;
+    use crate::seal::set::Transition;
+
+    const MEMBERS: [Id; 2] = [Id([1; 16]), Id([2; 16])];
+    const NAMES: [SealName; 5] = [KeyFile, Shamir, Passphrase, Recovery, Previous];
+
+    fn record(name: SealName, node: Option<Id>) -> SealRecord {
+        let kind = if name.is_regular() { name } else { Shamir }.to_string();
+        let (recovery, node) = (name == Recovery, node.map(Id::to_uuid));
+        SealRecord { kind, shares: 1, threshold: 1, recovery, wrapped: String::new(), node }
+    }
+
+    /// The results of every permitted change and of every enrolment.
+    fn successors(seals: &Seals) -> Vec<Seals> {
+        let optional = || NAMES.into_iter().map(Some).chain([None]);
+        let mut found = Vec::new();
+        for (set, remove) in optional().flat_map(|set| optional().map(move |remove| (set, remove))) {
+            for with in seals.names() {
+                let (change, mut next) = (Change { set, remove, with, node: None, verified: false }, seals.clone());
+                if next.apply(&change, set.map(|name| record(name, None)).as_ref(), &MEMBERS).is_ok() {
+                    found.push(next);
+                }
+            }
+        }
+        for member in MEMBERS {
+            let mut next = seals.clone();
+            next.enrol(member, record(KeyFile, Some(member)));
+            next.finish_rollout(&MEMBERS);
+            found.push(next);
+        }
+        found
+    }
+
+    #[test]
+    fn no_sequence_of_changes_leaves_a_member_without_a_regular_seal() {
+        let first = Seals { domain: Id::ZERO, records: vec![record(Shamir, None)], transition: Transition::default() };
+        let (mut open, mut seen) = (vec![first], std::collections::HashSet::new());
+        while let Some(mut seals) = open.pop() {
+            seals.records.sort_by_key(|record| (record.name().as_str(), record.node.clone()));
+            if !seen.insert(format!("{seals:?}")) {
+                continue;
+            }
+            let by_people = seals.has(Shamir) || seals.has(Passphrase);
+            assert!(by_people || MEMBERS.iter().all(|member| seals.key_file_of(*member).is_some()), "{seals:?}");
+            assert!(seals.get(Previous).is_none_or(|previous| seals.has(previous.name())), "{seals:?}");
+            open.extend(successors(&seals));
+        }
+        assert!(seen.len() > 100, "{}", seen.len());
+    }
+}

@@ -1,0 +1,251 @@
+//! The seals of an installation as a set: at most one of each name, and any one of them opens the root key.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_crypto::{CryptoError, RootKey};
+use keyward_model::{Id, SecretBytes, Table};
+use keyward_storage::Reader;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{INSTALLATION, Installation, KEY_FILE, OpenError, SealRecord};
+use crate::draft::{Columns, Draft};
+use crate::error::StateError;
+
+/// Row with the unfinished part of a change of seals. Absent when there is none.
+const TRANSITION: &[u8] = b"seals/transition";
+
+/// Names one seal of an installation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SealName {
+    /// The key files of the nodes.
+    KeyFile,
+    /// The unseal shares.
+    Shamir,
+    /// The passphrase.
+    Passphrase,
+    /// The recovery shares.
+    Recovery,
+    /// Shares that a rekey without verification replaced. They are kept for a while, in case its answer was lost.
+    Previous,
+}
+
+/// All seals, and the unfinished part of the last change.
+#[derive(Debug, Clone)]
+pub struct Seals {
+    pub(super) domain: Id,
+    pub(super) records: Vec<SealRecord>,
+    pub(super) transition: Transition,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Transition {
+    pub(super) rollout: Option<Rollout>,
+    pub(super) previous: Option<SealRecord>,
+}
+
+/// Every member is to enrol a key file.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Rollout {
+    /// Members whose present key file is to be replaced.
+    pub(super) outdated: Vec<Id>,
+    /// Seals that are removed when the last member has enrolled.
+    pub(super) retiring: Vec<SealName>,
+}
+
+impl SealName {
+    const ALL: [Self; 5] = [Self::KeyFile, Self::Shamir, Self::Passphrase, Self::Recovery, Self::Previous];
+
+    /// Reads a name as the API or the configuration spells it.
+    ///
+    /// # Errors
+    /// There is no such name. The message does not repeat the text, which may be a misplaced key.
+    pub fn parse(text: &str) -> Result<Self, StateError> {
+        let text = text.replace(['_', '-'], "");
+        let found = Self::ALL.into_iter().find(|name| name.as_str() == text);
+        found.ok_or_else(|| StateError::invalid("unknown seal: use key_file, shamir, passphrase or recovery"))
+    }
+
+    /// The name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::KeyFile => KEY_FILE,
+            Self::Shamir => "shamir",
+            Self::Passphrase => "passphrase",
+            Self::Recovery => "recovery",
+            Self::Previous => "previous",
+        }
+    }
+
+    /// What one key of this seal is called in a prompt.
+    pub fn key(self) -> &'static str {
+        match self {
+            Self::KeyFile => "key file",
+            Self::Shamir => "share",
+            Self::Passphrase => "passphrase",
+            Self::Recovery => "recovery share",
+            Self::Previous => "previous share",
+        }
+    }
+
+    /// Whether it is meant for every start, and not for an emergency.
+    pub fn is_regular(self) -> bool {
+        matches!(self, Self::KeyFile | Self::Shamir | Self::Passphrase)
+    }
+}
+
+impl fmt::Display for SealName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl SealRecord {
+    /// The seal that this record belongs to.
+    pub fn name(&self) -> SealName {
+        match self.kind.as_str() {
+            _ if self.recovery => SealName::Recovery,
+            KEY_FILE => SealName::KeyFile,
+            "passphrase" => SealName::Passphrase,
+            _ => SealName::Shamir,
+        }
+    }
+
+    /// The root key, if `keys` open this record. A passphrase takes about 100 ms.
+    ///
+    /// # Errors
+    /// [`OpenError::Keys`] or [`OpenError::Seal`].
+    pub fn unlock(&self, domain: Id, keys: &[SecretBytes]) -> Result<RootKey, OpenError> {
+        let seal = super::of_keys(&self.kind, keys).map_err(OpenError::Keys)?;
+        let wrapped = STANDARD.decode(&self.wrapped).map_err(|_| CryptoError::Malformed);
+        wrapped.and_then(|wrapped| seal.unwrap(&wrapped, &super::context(domain))).map_err(OpenError::Seal)
+    }
+}
+
+impl Seals {
+    /// Reads the seals; there are none before init.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn load(reader: &Reader) -> Result<Self, StateError> {
+        Ok(Self {
+            domain: super::installation(reader)?.map_or(Id::ZERO, |installation| installation.domain),
+            records: super::records(reader)?,
+            transition: super::config_row(reader, TRANSITION)?.unwrap_or_default(),
+        })
+    }
+
+    /// Changes the seals within a command. Only rows that differ afterwards are written.
+    ///
+    /// # Errors
+    /// What `change` refuses, or a row cannot be read.
+    pub fn edit(
+        draft: &mut Draft<'_>,
+        change: impl FnOnce(&mut Self) -> Result<(), StateError>,
+    ) -> Result<(), StateError> {
+        let before = Self {
+            domain: draft_row::<Installation>(draft, INSTALLATION)?.ok_or(StateError::Sealed)?.domain,
+            records: super::draft_records(draft)?,
+            transition: draft_row(draft, TRANSITION)?.unwrap_or_default(),
+        };
+        let mut after = before.clone();
+        change(&mut after)?;
+        if encode(&after.records)? != encode(&before.records)? {
+            super::put_records(draft, &after.records)?;
+        }
+        let transition = encode(&after.transition)?;
+        match after.transition {
+            Transition { rollout: None, previous: None } => draft.remove(Table::Config, TRANSITION),
+            _ if transition == encode(&before.transition)? => Ok(()),
+            _ => draft.put(Table::Config, TRANSITION, Columns::default(), &transition),
+        }
+    }
+
+    /// The names of the seals that exist.
+    pub fn names(&self) -> Vec<SealName> {
+        SealName::ALL.into_iter().filter(|name| self.has(*name)).collect()
+    }
+
+    /// Whether this seal exists.
+    pub fn has(&self, name: SealName) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// A record of this seal. Only key files have several.
+    pub fn get(&self, name: SealName) -> Option<&SealRecord> {
+        self.named(name).next()
+    }
+
+    /// The same for a seal that must exist.
+    ///
+    /// # Errors
+    /// It does not; the message lists those that do.
+    pub fn demand(&self, name: SealName) -> Result<&SealRecord, StateError> {
+        self.get(name).ok_or_else(|| {
+            StateError::invalid(format!("this installation has no seal `{name}`; its seals are: {}", self.listed()))
+        })
+    }
+
+    /// The oldest regular seal: the type that `seal-status` reports.
+    pub fn primary(&self) -> Option<SealName> {
+        self.records.iter().map(SealRecord::name).find(|name| name.is_regular())
+    }
+
+    /// The seal that authorises a ceremony unless another is named. As in Vault, recovery shares stand in for a seal that
+    /// opens automatically.
+    pub fn authority(&self) -> Option<SealName> {
+        match self.primary() {
+            Some(SealName::KeyFile) | None if self.has(SealName::Recovery) => Some(SealName::Recovery),
+            primary => primary,
+        }
+    }
+
+    /// The seal that a share counts for unless another is named.
+    pub fn of_shares(&self) -> Option<SealName> {
+        [SealName::Shamir, SealName::Recovery].into_iter().find(|name| self.has(*name))
+    }
+
+    /// The record of the key file of `node`.
+    pub fn key_file_of(&self, node: Id) -> Option<&SealRecord> {
+        self.records.iter().find(|record| record.opens_at_start(node))
+    }
+
+    /// Whether `key` is an enrolled key file of `node`. A restored node can have two.
+    pub fn is_key_file_of(&self, node: Id, key: &[u8; 32]) -> bool {
+        let keys = [SecretBytes::new(key.to_vec())];
+        self.records.iter().any(|record| record.opens_at_start(node) && record.unlock(self.domain, &keys).is_ok())
+    }
+
+    /// The root key, if `keys` open this seal. The key file of any member counts.
+    ///
+    /// # Errors
+    /// There is no such seal, or as [`SealRecord::unlock`].
+    pub fn unlock(&self, name: SealName, keys: &[SecretBytes]) -> Result<RootKey, OpenError> {
+        let mut found = Err(OpenError::OtherSeal(self.listed()));
+        for record in self.named(name) {
+            found = found.or_else(|_| record.unlock(self.domain, keys));
+        }
+        found
+    }
+
+    fn named(&self, name: SealName) -> impl Iterator<Item = &SealRecord> {
+        let previous = self.transition.previous.iter().filter(move |_| name == SealName::Previous);
+        self.records.iter().filter(move |record| record.name() == name).chain(previous)
+    }
+
+    fn listed(&self) -> String {
+        self.names().into_iter().map(SealName::as_str).collect::<Vec<_>>().join(", ")
+    }
+}
+
+fn draft_row<T: DeserializeOwned>(draft: &mut Draft<'_>, key: &[u8]) -> Result<Option<T>, StateError> {
+    let Some(row) = draft.get(Table::Config, key)? else { return Ok(None) };
+    serde_json::from_slice(row.body.expose()).map(Some).map_err(|error| StateError::undecodable("config row", error))
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, StateError> {
+    serde_json::to_vec(value).map_err(|error| StateError::internal(error.to_string()))
+}
