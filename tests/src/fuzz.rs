@@ -138,6 +138,9 @@ fn coerce(params: &Params<'_>) {
 /// A policy text, and decisions under it.
 pub fn hcl(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
+    if let Ok(policy) = keyward_policy::text::PasswordPolicy::parse(text) {
+        assert!((4..=100).contains(&policy.generate(&SeededEntropy::new(1)).expose().chars().count()));
+    }
     let Ok(policy) = keyward_policy::parse(text) else { return };
     let paths: Vec<String> = policy.rules.iter().take(4).map(|rule| format!("{rule:?}")).collect();
     let acl = Acl::new(&[Arc::new(policy)], Timestamp(0), &Subject::default());
@@ -280,6 +283,7 @@ fn bodies() -> Vec<Vec<u8>> {
 fn policies() -> Vec<Vec<u8>> {
     let mut texts = vec![
         keyward_policy::DEFAULT_POLICY.as_bytes().to_vec(),
+        b"length = 8\nrule \"charset\" {\n charset = \"ab1\"\n min-chars = 2\n}".to_vec(),
         keyward_policy::RESPONSE_WRAPPING_POLICY.as_bytes().to_vec(),
     ];
     texts.extend(

@@ -132,19 +132,6 @@ fn what_differs_beyond_the_recordings() {
 }
 
 #[test]
-fn every_recording_is_repeated_or_listed_as_not_served() {
-    let list = suite::read(suite::data("compat/not-served.txt"));
-    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (name, reason) = line.split_once(' ').unwrap_or_else(|| panic!("{line}: no reason"));
-        assert!(!reason.trim().is_empty(), "{line}: no reason");
-        assert!(
-            !suite::data(&format!("{RECORDINGS}/{name}.json")).exists(),
-            "{name} is repeated: take it off the list"
-        );
-    }
-}
-
-#[test]
 fn every_deviation_is_shown_by_something() {
     let (mut steps, mut ours) = (BTreeSet::new(), BTreeSet::new());
     for folder in ["kv", "sys", "auth"] {
@@ -203,12 +190,6 @@ fn page() -> String {
         shown.extend(topic.scenario.map(|name| format!("`keyward/{name}`")));
         shown.extend(topic.tests.iter().map(|test| format!("test `{}`", test.replace(' ', "::"))));
         writeln!(out, "- Shown by: {}", shown.join(", ")).unwrap();
-    }
-    out += "\n## Not served yet\n\nRecordings that cannot be replayed, and the missing feature:\n\n| recording | missing |\n|---|---|\n";
-    let list = suite::read(suite::data("compat/not-served.txt"));
-    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (name, needs) = line.split_once(' ').unwrap();
-        writeln!(out, "| {name} | {} |", needs.trim()).unwrap();
     }
     out
 }

@@ -7,6 +7,9 @@ use super::Session;
 use crate::error::{CliError, Refusal};
 use crate::output::{Format, cell};
 
+/// How Keyward describes its own trail.
+const OWN: &str = "every request, before it is answered; always on";
+
 /// How much to show.
 #[derive(Args, Debug)]
 pub(crate) struct List {
@@ -26,11 +29,10 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
         Err(CliError::Refused(Refusal { status: 404 | 405, .. })) => None,
         Err(other) => return Err(other),
     };
-    let is_own = devices.is_none();
-    let devices = devices.unwrap_or_else(|| {
-        let description = "every request, before it is answered; always on";
-        json!({"audit/": {"type": "file", "description": description, "local": true, "options": {}, "path": "audit/"}})
-    });
+    let is_own = devices.as_ref().is_none_or(|devices| devices["audit/"]["description"] == OWN);
+    let devices = devices.unwrap_or_else(
+        || json!({"audit/": {"type": "file", "description": OWN, "local": true, "options": {}, "path": "audit/"}}),
+    );
     let rows: Vec<_> = devices
         .as_object()
         .into_iter()

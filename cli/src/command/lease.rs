@@ -13,14 +13,14 @@ pub(crate) enum Command {
     Lookup(Which),
     /// Make a lease last longer
     Renew(Renew),
-    /// End a lease, or all below a prefix, with the secrets that belong to them
+    /// End a lease, or all below a prefix, with the tokens or secrets that belong to them
     Revoke(Revoke),
 }
 
 /// A lease.
 #[derive(Args, Debug)]
 pub(crate) struct Which {
-    /// Its id, as the secret's answer had it
+    /// Its id, as `keyward list sys/leases/lookup/PREFIX` shows it, with the prefix
     id: String,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Renew {
     /// For how long from now
     #[arg(long, short, value_name = "DURATION")]
     increment: Option<String>,
-    /// Its id, as the secret's answer had it
+    /// Its id, as `keyward list sys/leases/lookup/PREFIX` shows it, with the prefix
     id: String,
 }
 

@@ -25,7 +25,10 @@ mod stanza;
 
 mod format;
 
+mod password;
+
 pub use self::format::format;
+pub use self::password::PasswordPolicy;
 use crate::rule::Policy;
 
 /// Longest policy text, in bytes.

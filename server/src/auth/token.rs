@@ -32,6 +32,7 @@ use crate::core::request::Request;
 use crate::core::token::{Session, TokenKind, batch};
 use create::Line;
 use revoke::Reach;
+pub(crate) use revoke::tidy;
 
 /// The token that is meant.
 pub(crate) const TOKEN: Field = Field::text("token");
@@ -140,12 +141,7 @@ const ENDPOINTS: &[Endpoint] = &[
         act: Act::Later(|context, _| Box::pin(revoke::revoke(context, Reach::Alone))),
         ..CHANGES
     },
-    Endpoint {
-        name: "token.tidy",
-        at: "tidy",
-        act: Act::Later(|context, _| Box::pin(revoke::tidy(context))),
-        ..CHANGES
-    },
+    Endpoint { name: "token.tidy", at: "tidy", act: Act::Later(|context, _| Box::pin(tidy(context))), ..CHANGES },
 ];
 
 const BOTH: &[Operation] = &[Operation::Read, Operation::Update];

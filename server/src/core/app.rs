@@ -35,6 +35,7 @@ use crate::core::login::Logins;
 use crate::core::mounts::{Closed, MountTable};
 use crate::core::provider::elsewhere::Kept;
 use crate::core::provider::outgoing::Outgoing;
+use crate::core::quotas::{self, Quotas};
 use crate::core::record::{Facts, Others, Outcomes, Receipt, Recorder};
 use crate::core::refusal::Refusal;
 use crate::core::registry::Registry;
@@ -175,6 +176,8 @@ pub struct Tables {
     pub policies: Arc<HashMap<String, Arc<Policy>>>,
     /// The rules in force.
     pub rules: Arc<Active>,
+    /// The rate-limit quotas.
+    pub quotas: Arc<Quotas>,
     /// Whether anything but ACL policies has a say about secrets.
     pub guarded: bool,
     /// The generation of the mounts that these are.
@@ -343,6 +346,7 @@ pub struct Worker {
     pub begun: Rc<Begun>,
     /// Its link to the leader, where that is another node.
     pub(crate) leader_link: LeaderLink,
+    pub(super) quotas: quotas::Cached,
     recorder: Rc<Recorder>,
     /// Itself, for tasks that outlive a request.
     own: Weak<Self>,
@@ -356,7 +360,15 @@ impl Worker {
     pub fn new(app: Arc<App>) -> Result<Self, keyward_storage::StoreError> {
         let desk = ThreadReader::new(app.store.reader()?, Arc::clone(app.barrier.generations()));
         let recorder = Recorder::new(Arc::clone(app.journal()), Arc::clone(&app.failure));
-        Ok(Self { app, desk, begun: Rc::default(), leader_link: LeaderLink::default(), recorder, own: Weak::new() })
+        Ok(Self {
+            app,
+            desk,
+            begun: Rc::default(),
+            leader_link: LeaderLink::default(),
+            quotas: quotas::Cached::default(),
+            recorder,
+            own: Weak::new(),
+        })
     }
 
     /// The same for a thread that serves: its tasks share it.
@@ -418,7 +430,12 @@ impl Worker {
         };
         let mut seen = Seen { keyring: &keyring, reader };
         let rules = Active::load(&mut seen, before.as_ref().map(|before| &before.rules), enforcement.strict)?;
+        let quotas = match before.as_ref().filter(|before| before.tenants_generation == tenants_generation) {
+            Some(before) => Arc::clone(&before.quotas),
+            None => Arc::new(Quotas::load(&keyring, reader, before.as_ref().map(|before| &*before.quotas))?),
+        };
         let tables = Arc::new(Tables {
+            quotas,
             format,
             mounts,
             policies,

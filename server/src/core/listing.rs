@@ -1,13 +1,24 @@
 //! What a listing shows: the names that the policy lets through, cut to the page that was asked for.
 
 use keyward_policy::KeysFilter;
+use keyward_wire::answer::Answer;
 use keyward_wire::fields::{Field, FieldError};
+use serde_json::json;
 
 use crate::core::context::Context;
 use crate::core::refusal::Refusal;
 
 /// The parameters of a page.
 pub const FIELDS: [Field; 2] = [Field::text("after"), Field::limit("limit")];
+
+/// The answer that lists the [`page`] of sorted names.
+///
+/// # Errors
+/// [`Refusal::Absent`] for an empty one, and those of [`page`].
+pub fn answer(context: &Context<'_>, names: Vec<String>) -> Result<Answer, Refusal> {
+    let keys = page(context, names)?;
+    if keys.is_empty() { Err(Refusal::Absent) } else { Ok(Answer::data(&json!({ "keys": keys }))) }
+}
 
 /// Of sorted names those that this request gets: filtered first, then cut to its page.
 ///

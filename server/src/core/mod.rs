@@ -49,6 +49,8 @@ pub mod keyring;
 
 pub mod listing;
 
+pub mod quotas;
+
 pub mod login;
 
 pub mod mounts;

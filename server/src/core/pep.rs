@@ -279,6 +279,9 @@ async fn act(
     permit: &Permit,
     facts: &RefCell<Facts>,
 ) -> Result<Undisclosed, Refusal> {
+    if let Some(call) = &permit.target.call {
+        worker.count_call(request, call.path())?;
+    }
     let context = Context::new(worker, request, params, permit, facts);
     let route = &permit.target.route;
     // Reads are answered on the spot. What may wait has a future of its own: it is large, and moved with every request

@@ -27,6 +27,7 @@ use crate::core::refusal::Refusal;
 use crate::core::request::Request;
 use crate::core::route::Route;
 use crate::core::sender::Evidence;
+use crate::http::quota;
 use crate::peers::rows;
 
 /// How long a request waits for a leader before its caller is told to come back.
@@ -80,13 +81,21 @@ pub(crate) struct Line {
 
 /// Answers a request that came from a client, on whichever node is the right one.
 pub(crate) async fn settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> Response<Body> {
-    match try_settle(worker, line, request).await {
-        Ok(response) => response,
-        Err(refusal) => {
-            let answer = Box::pin(pep::refuse(worker, request, &refusal)).await;
-            answer.into_response(request.id, request.head)
-        }
+    let usage = worker.count_request(request);
+    let mut response = match usage.filter(|usage| usage.refused) {
+        Some(usage) => Box::pin(quota::refuse(worker, request, usage)).await.into_response(request.id, request.head),
+        None => match try_settle(worker, line, request).await {
+            Ok(response) => response,
+            Err(refusal) => {
+                let answer = Box::pin(pep::refuse(worker, request, &refusal)).await;
+                answer.into_response(request.id, request.head)
+            }
+        },
+    };
+    if let Some(usage) = usage.filter(|usage| usage.headers) {
+        quota::describe(usage, response.headers_mut());
     }
+    response
 }
 
 async fn try_settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> Result<Response<Body>, Refusal> {

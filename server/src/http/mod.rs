@@ -9,3 +9,5 @@ mod routes;
 mod waiting;
 
 mod plain;
+
+mod quota;

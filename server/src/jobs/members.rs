@@ -34,9 +34,9 @@ const AGAIN_AFTER: Duration = Duration::from_secs(5);
 /// Pause where there was no leader to ask, and after a new certificate.
 const LEADER_AFTER: Duration = Duration::from_secs(1);
 /// Entries that a node may be behind and still counts as keeping up.
-const LAG_MAX: u64 = 1024;
+pub const LAG_MAX: u64 = 1024;
 /// Silence after which it does not.
-const SILENT_MS: u64 = 1000;
+pub const SILENT_MS: u64 = 1000;
 /// How long nobody must have led before a node stands that could not write: the others had their time.
 const LEADERLESS: Duration = Duration::from_secs(3);
 /// How long a node must have led before it says of another one that it never came up: whoever led before may have heard it.

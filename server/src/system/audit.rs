@@ -3,12 +3,15 @@
 //! Records name secrets and tokens by hashes. Whoever may ask here can tell from the records who read what, so each look-up
 //! is recorded, with the reference that was looked up.
 
+mod devices;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_audit::search::LOOK_UP;
 use keyward_crypto::References;
 use keyward_model::Table;
 use keyward_model::event::{EventKind, EventOutcome};
+use keyward_policy::Operation;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::keys::Keys;
@@ -18,7 +21,7 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
-use super::ASKS;
+use super::{ASKS, READS};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Engine, Stands, Told};
 use crate::core::mounts::Mount;
@@ -32,15 +35,25 @@ const NAMES_MAX: usize = 256;
 /// Rows that are looked through before other requests get a turn.
 const PIECE_ROWS: usize = 256;
 /// The audit, as clients of Vault name a device: by the path that `keyward audit list` shows, or as most Vaults call theirs.
-const DEVICES: [&str; 2] = ["audit", "file"];
+const DEVICES: [&str; 3] = ["audit", "stream", "file"];
 
 const FIELDS: [Field; 5] =
     [Field::text("uri"), Field::text("accessor"), Field::text("ref"), Field::texts("refs"), Field::texts("tokens")];
 const HASHED: [Field; 2] = [Field::captured("path"), Field::text("input")];
 
 /// Below `sys/`.
-pub const ENDPOINTS: &[Endpoint] =
-    &[Endpoint { name: "sys.audit-hash", at: "audit-hash/**", act: Act::Now(hash), ..ASKS }];
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.audit-hash", at: "audit-hash/**", act: Act::Now(hash), ..ASKS },
+    Endpoint { name: "sys.audit", at: "audit", act: Act::Now(devices::list), ..READS },
+    Endpoint { name: "sys.audit.enable", at: "audit/**", act: Act::Now(devices::enable), ..ASKS },
+    Endpoint {
+        name: "sys.audit.disable",
+        at: "audit/**",
+        verbs: &[Operation::Delete],
+        act: Act::Now(devices::disable),
+        ..ASKS
+    },
+];
 /// `audit/resolve`.
 pub static RESOLVE: Engine = Engine {
     kind: "audit",

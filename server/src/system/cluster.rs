@@ -2,6 +2,8 @@
 
 mod formats;
 
+pub mod raft;
+
 use std::collections::BTreeMap;
 
 use keyward_model::Id;

@@ -6,6 +6,8 @@ pub mod backup;
 
 pub mod capabilities;
 
+pub mod catalog;
+
 pub mod cluster;
 
 pub mod generate_root;
@@ -14,15 +16,23 @@ pub mod init;
 
 pub mod keyring;
 
+pub mod leases;
+
 pub mod locked_users;
 
 pub mod metrics;
 
 pub mod mounts;
 
+pub mod openapi;
+
+pub mod password_policies;
+
 pub mod policy;
 
 pub mod restore;
+
+pub mod quotas;
 
 pub mod rekey;
 
@@ -57,6 +67,12 @@ pub static ENGINE: Engine = Engine {
         metrics::ENDPOINTS,
         cluster::ENDPOINTS,
         keyring::ENDPOINTS,
+        cluster::raft::ENDPOINTS,
+        leases::ENDPOINTS,
+        password_policies::ENDPOINTS,
+        quotas::ENDPOINTS,
+        catalog::ENDPOINTS,
+        openapi::ENDPOINTS,
         locked_users::ENDPOINTS,
         tools::ENDPOINTS,
         audit::ENDPOINTS,
@@ -73,7 +89,8 @@ const ASKS: Endpoint = Endpoint { verbs: &[Operation::Update], ..READS };
 const CHANGES: Endpoint = Endpoint { told: Told::new(EventKind::SysConfig, "administer", "system"), ..Endpoint::WRITE };
 
 /// Where a list of names takes a path.
-const LISTED: [&str; 5] = ["mounts/", "auth/", "remount/status/", "policies/", "policy/"];
+const LISTED: [&str; 7] =
+    ["mounts/", "auth/", "remount/status/", "policies/", "policy/", "leases/", "plugins/catalog/"];
 
 /// One name, one path: what the policy judged is what the handler takes.
 fn is_no_path(rest: &str, operation: Operation) -> bool {

@@ -66,6 +66,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
         act: Act::Now(|context, _| Ok(told(context, Answer::data(&host_info(context.worker))))),
         ..READS
     },
+    Endpoint {
+        name: "sys.config.ui.headers",
+        at: "config/ui/headers/*",
+        act: Act::Now(|_, _| Err(Refusal::Absent)),
+        ..READS
+    },
     Endpoint { name: "sys.host-info.list", at: "host-info/", verbs: &[], ..READS },
     Endpoint {
         name: "sys.version-history",

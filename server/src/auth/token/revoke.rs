@@ -51,7 +51,7 @@ pub(super) async fn revoke_accessor(context: &Context<'_>) -> Result<Answer, Ref
 }
 
 /// Removes what has expired, now. The answer is that of Vault, which only begins with it.
-pub(super) async fn tidy(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(crate) async fn tidy(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.note(|facts| facts.set(EventKind::SysConfig, "administer", "token"));
     while reaper::reap(context.worker, reaper::REAP_ROWS_MAX).await? > 0 {}
     let mut answer = Answer::warned(vec![

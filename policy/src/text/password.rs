@@ -1,0 +1,126 @@
+//! Password policies: a length, and sets of characters with the least number of each.
+
+use std::collections::BTreeSet;
+
+use keyward_model::{Entropy, Secret};
+
+use super::node::{Item, Node, Value};
+use super::{Origin, hcl, json, quote};
+
+/// Longest text of a password policy, in bytes.
+const TEXT_BYTES_MAX: usize = 16 << 10;
+/// Fewest and most characters of a password.
+const LENGTH_MIN: usize = 4;
+const LENGTH_MAX: usize = 100;
+/// Most distinct characters of all sets together.
+const CHARACTERS_MAX: usize = 256;
+
+/// A policy that some password satisfies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PasswordPolicy {
+    length: usize,
+    rules: Vec<Charset>,
+    /// The union of all sets; never empty.
+    alphabet: Vec<char>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Charset {
+    /// Never empty.
+    characters: Vec<char>,
+    least: usize,
+}
+
+impl PasswordPolicy {
+    /// Reads HCL or JSON. Unknown keys are refused: a misspelt `min-chars` would weaken passwords unnoticed.
+    ///
+    /// # Errors
+    /// The message for the client.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let policy = Self::read(text).map_err(|why| format!("invalid password policy: {why}"))?;
+        if !(LENGTH_MIN..=LENGTH_MAX).contains(&policy.length) {
+            return Err(format!("passwords must be between {LENGTH_MIN} and {LENGTH_MAX} characters"));
+        }
+        Ok(policy)
+    }
+
+    /// Draws the required characters from their sets and the rest from all sets, in random order.
+    pub fn generate(&self, entropy: &dyn Entropy) -> Secret<String> {
+        let required = self.rules.iter().flat_map(|rule| std::iter::repeat_n(&rule.characters, rule.least));
+        let mut sets: Vec<_> = required.collect();
+        sets.resize(self.length, &self.alphabet);
+        let mut password = Secret::new(String::with_capacity(self.length * size_of::<char>()));
+        while !sets.is_empty() {
+            let set = sets.swap_remove(below(sets.len(), entropy));
+            password.expose_mut().push(set[below(set.len(), entropy)]);
+        }
+        password
+    }
+
+    fn read(text: &str) -> Result<Self, String> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(format!("the text is longer than {TEXT_BYTES_MAX} bytes"));
+        }
+        let text = text.trim_start_matches('\u{feff}');
+        let parse = if text.trim_start().starts_with('{') { json::parse } else { hcl::parse };
+        let (mut length, mut rules) = (0, Vec::new());
+        for item in parse(text, Origin::New)? {
+            match (item.keys.join(" ").as_str(), &item.value.value) {
+                ("length", _) => length = number(&item.value)?,
+                ("rule charset", _) => rules.push(charset(&item)?),
+                ("rule", Value::Object(inner)) if inner.iter().all(|rule| rule.keys == ["charset"]) => {
+                    rules.extend(inner.iter().map(charset).collect::<Result<Vec<_>, _>>()?);
+                }
+                (other, _) => return Err(format!("{} is neither `length` nor `rule \"charset\"`", quote(other))),
+            }
+        }
+        let alphabet = distinct(rules.iter().flat_map(|rule| rule.characters.iter().copied()));
+        let least: usize = rules.iter().map(|rule| rule.least).sum();
+        match alphabet.len() {
+            0 => Err("no charset specified".into()),
+            count if count > CHARACTERS_MAX => Err(format!("the charsets have more than {CHARACTERS_MAX} characters")),
+            _ if least > length => Err(format!("the rules require {least} characters, but the length is {length}")),
+            _ => Ok(Self { length, rules, alphabet }),
+        }
+    }
+}
+
+fn charset(rule: &Item) -> Result<Charset, String> {
+    let Value::Object(items) = &rule.value.value else { return Err(rule.value.error("a rule must be a block")) };
+    let (mut characters, mut least) = (Vec::new(), 0);
+    for item in items {
+        match (item.keys.join(" ").as_str(), &item.value.value) {
+            ("charset", Value::Text(text)) => characters = distinct(text.chars()),
+            ("min-chars", _) => least = number(&item.value)?,
+            (other, _) => return Err(format!("{} is neither the string `charset` nor `min-chars`", quote(other))),
+        }
+    }
+    if characters.is_empty() || characters.iter().any(|character| character.is_control()) {
+        return Err(rule.value.error("a rule needs a charset of printable characters"));
+    }
+    Ok(Charset { characters, least })
+}
+
+fn number(node: &Node) -> Result<usize, String> {
+    let parsed = match &node.value {
+        Value::Number(text) | Value::Text(text) => text.parse::<u16>().ok(),
+        _ => None,
+    };
+    parsed.map(usize::from).ok_or_else(|| node.error(&format!("expected a number from 0 to {LENGTH_MAX}")))
+}
+
+fn distinct(characters: impl Iterator<Item = char>) -> Vec<char> {
+    characters.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// A uniform number below `bound`, which is from 1 to 256.
+fn below(bound: usize, entropy: &dyn Entropy) -> usize {
+    loop {
+        let mut byte = [0];
+        entropy.fill(&mut byte);
+        // Bytes from the last multiple of `bound` on would favour small numbers.
+        if usize::from(byte[0]) < 256 - 256 % bound {
+            return usize::from(byte[0]) % bound;
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! What a client learns of its [rate-limit quota](crate::core::quotas).
+
+use http::HeaderMap;
+use keyward_wire::answer::Answer;
+use serde_json::json;
+
+use crate::core::app::Worker;
+use crate::core::quotas::Usage;
+use crate::core::refusal::Refusal;
+use crate::core::request::{Face, Request};
+use crate::core::{pep, problem};
+
+/// The answer to a request that is over its quota.
+pub(super) async fn refuse(worker: &Worker, request: &Request, usage: Usage) -> Answer {
+    let refusal = Refusal::TooMany(usage.reset_s.into());
+    let answer =
+        if usage.audit { pep::refuse(worker, request, &refusal).await } else { problem::render(request, &refusal) };
+    if request.face != Face::Compatible || answer.status != 429 {
+        return answer;
+    }
+    let text = format!("request path \"{}\": rate limit quota exceeded", request.path);
+    Answer { retry_after_s: answer.retry_after_s, ..Answer::bare(429, &json!({ "errors": [text] })) }
+}
+
+/// Adds the numbers of the quota to an answer.
+pub(super) fn describe(usage: Usage, headers: &mut HeaderMap) {
+    headers.insert("x-ratelimit-limit", usage.limit.into());
+    headers.insert("x-ratelimit-remaining", usage.remaining.into());
+    headers.insert("x-ratelimit-reset", usage.reset_s.into());
+}
