@@ -105,7 +105,7 @@ fn new_shares_take_effect_when_they_are_verified() {
     assert!(!opens(&cluster, 0, "unseal", &abandoned));
     assert!(opens(&cluster, 0, "unseal", &old));
 
-    assert!(operator(&cluster, 0, "rekey", &abandoned).unwrap_err().contains("invalid key"));
+    assert!(operator(&cluster, 0, "rekey", &abandoned).unwrap_err().contains("does not open"));
     assert!(operator(&cluster, 0, "rekey", &old[..1]).unwrap_err().contains("too few keys"));
     let new = draw_shares(&cluster, 0, "rekey", &old);
     assert!(operator(&cluster, 0, "rekey -verify", &old).unwrap_err().contains("verification failed"));

@@ -5,6 +5,9 @@ mod why;
 pub(crate) use self::why::{Why, lower};
 use crate::rule;
 
+/// The hint for keys that may belong to another seal than the one that was tried.
+const OTHER_SEAL: &str = "if they are recovery shares or keys of a second seal, name it: -with=recovery";
+
 /// Where commands ask for the mount of a path, before they send what they were given.
 const MOUNT_OF: &str = "sys/internal/ui/mounts/";
 
@@ -72,13 +75,13 @@ impl Refusal {
                 format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
                 vec!["--cas 0 writes only if there is nothing yet".into()],
             ),
-            400 if said.contains("root generation aborted") => (
+            400 if said.contains("root generation aborted") || said.contains("failed to read root key") => (
                 "what was given does not open this server; the shares given so far are forgotten".into(),
-                vec!["give all of them again".into()],
+                vec!["give all of them again".into(), OTHER_SEAL.into()],
             ),
             400 if said.contains("failed to decrypt keys from storage") => (
                 "what was given does not open this server; the shares given so far are forgotten".into(),
-                vec!["begin again with the first share: `keyward operator unseal`".into()],
+                vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
             ),
             400 if said.contains("already initialized") => (
                 "the server is initialised already; its keys and its root token were shown then".into(),
