@@ -183,6 +183,20 @@ fn either_of_two_seals_opens_and_the_last_one_stays() {
 }
 
 #[test]
+fn a_backup_opens_with_the_shares_of_its_time() {
+    let (mut cluster, old, _) = single("shamir", &json!({"secret_shares": 3, "secret_threshold": 2}));
+    operator(&cluster, 0, "backup before.snap", NO_KEYS).unwrap();
+    let new = new_shares(&cluster, 0, "rekey", &old);
+    operator(&cluster, 0, "backup after.snap", NO_KEYS).unwrap();
+    for (restore, wrong, right) in [("restore before.snap", &new, &old), ("restore after.snap", &old, &new)] {
+        let node = cluster.add();
+        cluster.restart(node);
+        operator(&cluster, node, restore, &wrong[..2]).unwrap_err();
+        operator(&cluster, node, restore, &right[..2]).unwrap();
+    }
+}
+
+#[test]
 fn a_rekey_needs_a_token_and_a_sound_request() {
     let shape = json!({"secret_shares": 3, "secret_threshold": 2});
     let (cluster, shares, _) = single("shamir", &shape);

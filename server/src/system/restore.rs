@@ -83,7 +83,7 @@ async fn resume(context: &Context<'_>) -> Result<Answer, Refusal> {
 /// The keys that the request brings for the backup.
 fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {
     let lists = context.request.headers.get_all(KEY_HEADER).iter().map(|list| list.to_str().unwrap_or("?"));
-    let keys = lists.flat_map(|list| list.split(',')).map(|key| super::init::decoded(key.trim()));
+    let keys = lists.flat_map(|list| list.split(',')).map(|key| super::seal_keys::decoded(key.trim()));
     keys.collect::<Result<_, _>>()
         .map_err(|_| Refusal::malformed("Keyward-Backup-Key takes keys in hex or base64, separated by commas"))
 }

@@ -327,29 +327,16 @@ pub fn of_keys(kind: &str, keys: &[SecretBytes]) -> Result<Box<dyn Seal>, StateE
 /// # Errors
 /// A text that says what is wrong and what to do.
 pub fn open(reader: &Reader, seal: &dyn Seal, recovery: bool, node: Id) -> Result<OpenedKeys, OpenError> {
-    let root = root_key(reader, seal, recovery, |record| record.is_for(node))?;
+    let root = root_key(reader, seal, recovery, node)?;
     open_with(reader, root)
 }
 
-/// Makes sure that `seal` opens a seal of the installation, whichever member's it is.
-///
-/// # Errors
-/// As [`open`].
-pub fn prove(reader: &Reader, seal: &dyn Seal, recovery: bool) -> Result<(), OpenError> {
-    root_key(reader, seal, recovery, |_| true).map(drop)
-}
-
-/// The root key, if `seal` opens one of those records that are `meant`.
-fn root_key(
-    reader: &Reader,
-    seal: &dyn Seal,
-    recovery: bool,
-    meant: impl Fn(&SealRecord) -> bool,
-) -> Result<RootKey, OpenError> {
+/// The root key, if `seal` opens a record of `node`.
+fn root_key(reader: &Reader, seal: &dyn Seal, recovery: bool, node: Id) -> Result<RootKey, OpenError> {
     let installation = installation(reader).map_err(|_| OpenError::Unreadable)?.ok_or(OpenError::NotInitialised)?;
     let records = records(reader).map_err(|_| OpenError::Unreadable)?;
     let mut found = Err(OpenError::OtherSeal(records.iter().map(|r| r.kind.as_str()).collect::<Vec<_>>().join(", ")));
-    for record in records.iter().filter(|r| r.kind == seal.kind() && r.recovery == recovery && meant(r)) {
+    for record in records.iter().filter(|r| r.kind == seal.kind() && r.recovery == recovery && r.is_for(node)) {
         let wrapped = STANDARD.decode(&record.wrapped).map_err(|_| CryptoError::Malformed);
         found =
             wrapped.and_then(|wrapped| seal.unwrap(&wrapped, &context(installation.domain))).map_err(OpenError::Seal);
