@@ -155,7 +155,7 @@ fn a_method_that_is_not_there_is_answered_with_those_that_are() {
     ] {
         let run = login(&server, arguments, "x").expect(2);
         assert!(run.err.contains(said), "{arguments:?}: {}", run.err);
-        assert!(run.err.contains("methods: token, userpass, approle;"), "{}", run.err);
+        assert!(run.err.contains("methods: token, userpass, approle, jwt, oidc, kubernetes, cert;"), "{}", run.err);
         assert!(run.err.contains("this server shows: people/ (userpass)"), "{}", run.err);
     }
 }

@@ -32,6 +32,9 @@ pub struct Grant {
     /// Thumbprint of the key that its sender must prove to hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jkt: Option<String>,
+    /// Thumbprint of the client certificate that its sender must present (RFC 8705). Never set together with `jkt`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub x5t: Option<String>,
     /// When it was made.
     pub issued: Timestamp,
     /// When it ends.
@@ -248,6 +251,7 @@ mod tests {
             purpose: None,
             audience: "keyward.secrets".into(),
             jkt: None,
+            x5t: None,
             issued: Timestamp(0),
             expires: Timestamp(100 * SECOND),
             max_uses,

@@ -132,8 +132,20 @@ impl Service {
     ) -> Result<Self, &'static str> {
         let has_tls = authorities.is_some() || addresses.iter().any(Address::is_https);
         let tls = if has_tls { tls::configure(authorities)? } else { tls::nobody()? };
+        Ok(Self::with_tls(addresses, tls, clock))
+    }
+
+    /// A service whose certificate must come from the authorities in the PEM text. Those of this machine do not count.
+    ///
+    /// # Errors
+    /// What is wrong with the certificates.
+    pub fn pinned(address: Address, authorities: &str, clock: Arc<dyn Clock>) -> Result<Self, &'static str> {
+        Ok(Self::with_tls(vec![address], tls::only(authorities)?, clock))
+    }
+
+    fn with_tls(addresses: Vec<Address>, tls: ClientConfig, clock: Arc<dyn Clock>) -> Self {
         let (current, breaker, pools) = (AtomicUsize::new(0), Breaker::default(), Mutex::default());
-        Ok(Self { addresses, current, tls: Arc::new(tls), breaker, clock, pools })
+        Self { addresses, current, tls: Arc::new(tls), breaker, clock, pools }
     }
 
     /// Sends a request and waits for the whole answer.

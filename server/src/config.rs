@@ -63,6 +63,8 @@ pub struct Listen {
     pub workers: usize,
     /// Whether the numbers for Prometheus are told without a token, also while sealed.
     pub open_metrics: bool,
+    /// Whether the TLS handshake asks for a client certificate. It never demands one.
+    pub client_certificates: bool,
 }
 
 /// Which certificate the API shows.
@@ -244,6 +246,7 @@ impl Default for Listen {
             names: Vec::new(),
             workers: 0,
             open_metrics: false,
+            client_certificates: true,
         }
     }
 }

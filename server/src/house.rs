@@ -1,7 +1,7 @@
 //! Everything that plugs in, one line each: engines and log-in methods, faces, jobs, work in several steps, and calls between
 //! nodes. A new one is a folder and a line here.
 
-use crate::auth::{approle, token, userpass};
+use crate::auth::{approle, cert, jwt, kubernetes, token, userpass};
 use crate::cluster::{heads, key_files};
 use crate::core::registry::Registry;
 use crate::engines::{cubbyhole, folder, identity, kv1, kv2, store};
@@ -27,6 +27,10 @@ pub static REGISTRY: Registry = Registry {
         &token::ENGINE,
         &userpass::ENGINE,
         &approle::ENGINE,
+        &jwt::JWT,
+        &jwt::OIDC,
+        &kubernetes::ENGINE,
+        &cert::ENGINE,
     ],
     native: &[&native::FACE, &bulk::FACE, &grants::FACE, &policies::FACE, &events::FACE],
     routers: &[&api::ROUTER],

@@ -2,6 +2,8 @@
 //!
 //! TLS 1.2 and 1.3 with rustls and aws-lc-rs. Certificates are read again on demand without dropping the listener.
 
+pub mod client;
+
 mod pair;
 
 use std::fs;
@@ -33,6 +35,7 @@ pub struct Acceptor {
     loaded: Arc<ArcSwap<Pair>>,
     certificate: PathBuf,
     key: PathBuf,
+    asks_clients: bool,
     /// What a local CA issues for; `None` where the certificate is somebody else's.
     issues: Option<Arc<Issues>>,
 }
@@ -81,14 +84,14 @@ impl Acceptor {
                 (folder.join(LEAF), folder.join(LEAF_KEY))
             }
         };
-        let pair = Pair::read(&certificate, &key)?;
+        let pair = Pair::read(&certificate, &key, listen.client_certificates)?;
         for doubt in doubts(&pair, &certificate, &key, now_s) {
             tracing::error!("{doubt}");
         }
         let loaded = Arc::new(ArcSwap::from_pointee(pair));
         let issues = (listen.tls == Tls::LocalCa)
             .then(|| Arc::new(Issues { listen: listen.clone(), folder: folder.to_owned() }));
-        Ok(Some(Self { loaded, certificate, key, issues }))
+        Ok(Some(Self { loaded, certificate, key, asks_clients: listen.client_certificates, issues }))
     }
 
     /// Reads certificate and key again; connections made from now on use them.
@@ -97,7 +100,7 @@ impl Acceptor {
     /// [`TlsError`], also where clients would refuse the new certificate for its time and take the old one; the old one
     /// stays in use.
     pub fn reload(&self, now_s: i64) -> Result<(), TlsError> {
-        let pair = Pair::read(&self.certificate, &self.key)?;
+        let pair = Pair::read(&self.certificate, &self.key, self.asks_clients)?;
         if let Some(why) = pair.out_of_time(now_s)
             && self.loaded.load().out_of_time(now_s).is_none()
         {
@@ -155,7 +158,7 @@ impl std::fmt::Debug for Acceptor {
 /// # Errors
 /// [`TlsError`]: a server cannot start with them.
 pub fn inspect(certificate: &Path, key: &Path, now_s: i64) -> Result<Vec<String>, TlsError> {
-    Ok(doubts(&Pair::read(certificate, key)?, certificate, key, now_s))
+    Ok(doubts(&Pair::read(certificate, key, false)?, certificate, key, now_s))
 }
 
 /// What is wrong with files that work.

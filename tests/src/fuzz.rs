@@ -15,6 +15,7 @@ use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, unescape
 use keyward_model::{Id, Row, SeededEntropy, Table, Timestamp, command};
 use keyward_policy::{Acl, Ask, Operation, Subject};
 use keyward_providers::yaml::Tree;
+use keyward_server::auth::jose::{Jwt, KeySet, Leeway};
 use keyward_server::core::request::Head;
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
@@ -40,6 +41,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "backup", run: backup, corpus: backups },
     Target { name: "secret_uri", run: secret_uri, corpus: uris },
     Target { name: "dpop", run: dpop, corpus: proofs },
+    Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "yaml", run: yaml, corpus: yaml_texts },
 ];
@@ -236,6 +238,27 @@ pub fn dpop(bytes: &[u8]) {
     if keyward_dpop::verify(bytes, &expected, Timestamp(0)).is_ok() {
         assert!(proofs().iter().any(|proof| proof == bytes), "{text}: nobody signed this");
     }
+}
+
+/// A JWT, a JWK set, or PEM keys.
+pub fn jwt(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes).into_owned();
+    drop(serde_json::from_slice(bytes).map(|document| KeySet::from_jwks(&document)));
+    drop(KeySet::from_pem(std::slice::from_ref(&text)));
+    let Ok(token) = Jwt::parse(&text) else { return };
+    drop(token.unverified_claims().map(|claims| claims.check_times(Timestamp(0), Leeway::default())));
+    let keys = KeySet::from_pem(&[ISSUER_KEY.to_owned()]).expect("a good key");
+    assert!(keys.verify(&token).is_err(), "{text}: the issuer signed nothing");
+}
+
+const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEH1uKlLwvabnQPPd9ofmnB2aqO7HO\n\
+                          IlepBuAK29gctoKXDaTmUcN8q037F/f51VE3K0Gmj3pyvpRtO9ZfVkvX6A==\n-----END PUBLIC KEY-----\n";
+
+/// Proofs of a key are JWTs, too.
+fn jwts() -> Vec<Vec<u8>> {
+    let (n, x) = ("_".repeat(344), "A".repeat(43));
+    let set = serde_json::json!({"keys": [{"kty": "RSA", "n": n, "e": "AQAB"}, {"kty": "EC", "crv": "P-256", "x": x, "y": x}]});
+    [proofs(), vec![ISSUER_KEY.into(), set.to_string().into_bytes()]].concat()
 }
 
 const PROVEN: &str = "https://keyward.example/v1/secret/data/a";

@@ -7,9 +7,10 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use keyward_tests::server::{ROOT, Server};
+use keyward_tests::server::{ROOT, Server, binary};
 use keyward_tests::suite;
 use serde_json::json;
 
@@ -37,6 +38,26 @@ fn hvac_before_another_store() {
     server.client().post("sys/mounts/secret", &json!({ "type": "openbao", "store": elsewhere })).expect(204);
     run_against(&server, Command::new(python).arg("-B").arg(suite::data("clients/hvac_flow.py")));
     store.client().get("secret/data/hvac/folder/leaf").expect(200);
+}
+
+#[test]
+fn logins_by_jwt() {
+    logins("test_jwt");
+}
+
+#[test]
+fn logins_by_browser() {
+    logins("test_oidc");
+}
+
+#[test]
+fn logins_by_kubernetes() {
+    logins("test_kubernetes");
+}
+
+#[test]
+fn logins_by_certificate() {
+    logins("test_cert");
 }
 
 #[test]
@@ -182,6 +203,18 @@ fn run_against(server: &Server, client: &mut Command) {
     eprintln!("{said}");
 }
 
+/// Runs one file of `tests/clients/logins`, which starts its own servers.
+fn logins(module: &str) {
+    let mut command = match python() {
+        Ok(python) => Command::new(python),
+        Err(reason) => return skip(module, &reason),
+    };
+    command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients/logins"));
+    let output = command.env("KEYWARD_BIN", binary()).output().unwrap();
+    eprintln!("{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{module} failed");
+}
+
 fn skip(client: &str, reason: &str) {
     assert!(std::env::var_os("KEYWARD_CLIENTS").is_none_or(|value| value != "required"), "{client}: {reason}");
     eprintln!("skipped: {client}: {reason}");
@@ -189,9 +222,11 @@ fn skip(client: &str, reason: &str) {
 
 /// A Python with the clients in it, made once below the target folder.
 fn python() -> Result<PathBuf, String> {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _alone = ONE_AT_A_TIME.lock();
     let folder = suite::kept("python");
     let python = folder.join("bin/python");
-    if !has_hvac(&python) {
+    if !has_clients(&python) {
         succeed(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
         let list = suite::data("clients/requirements.txt");
         succeed(
@@ -203,8 +238,11 @@ fn python() -> Result<PathBuf, String> {
     Ok(python)
 }
 
-fn has_hvac(python: &Path) -> bool {
-    Command::new(python).args(["-c", "import hvac"]).output().is_ok_and(|output| output.status.success())
+fn has_clients(python: &Path) -> bool {
+    Command::new(python)
+        .args(["-c", "import hvac, jwt, cryptography"])
+        .output()
+        .is_ok_and(|output| output.status.success())
 }
 
 fn succeed(command: &mut Command) -> Result<(), String> {

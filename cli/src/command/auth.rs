@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::login::method::{METHODS, canonical};
+use super::login::method::{canonical, offered};
 use super::{Session, mount};
 use crate::client::{Client, Method};
 use crate::error::CliError;
@@ -242,10 +242,10 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
 
 /// Shows how to log in. A path is looked up at the server, a method is not.
 fn help(session: &mut Session, method: Option<&str>) -> Result<(), CliError> {
-    let known = |name: &str| METHODS.iter().find(|method| method.name == name);
+    let known = |name: &str| offered().find(|(own, _)| *own == name).map(|(_, help)| help);
     let token = "keyward login                      asks for the token\nkeyward login < FILE               reads it\n";
     let Some(word) = method else {
-        let names: Vec<_> = METHODS.iter().map(|method| method.name).collect();
+        let names: Vec<_> = offered().map(|(name, _)| name).collect();
         let names = names.join("\n");
         return session.output.text(&format!("token\n{names}\n"));
     };
@@ -253,15 +253,14 @@ fn help(session: &mut Session, method: Option<&str>) -> Result<(), CliError> {
     if name == "token" {
         return session.output.text(token);
     }
-    if let Some(method) = known(&name) {
-        return session.output.text(method.help);
+    if let Some(help) = known(&name) {
+        return session.output.text(help);
     }
     let path = place(word)?;
     let kind = kind(&session.client()?.plain(), path)?;
     match kind.as_deref().map(|kind| (kind, known(kind))) {
-        Some((kind, Some(method))) => {
-            let here = method
-                .help
+        Some((kind, Some(help))) => {
+            let here = help
                 .replace(&format!("auth/{kind}/"), &format!("auth/{path}/"))
                 .replace(&format!("enable {kind}"), &format!("enable -path={path} {kind}"))
                 .replace(&format!("-method={kind}"), &format!("-method={kind} -path={path}"));

@@ -2,6 +2,10 @@
 
 pub(crate) mod method;
 
+mod issued;
+
+mod browser;
+
 mod refused;
 
 use keyward_model::Secret;
@@ -15,10 +19,10 @@ use crate::input;
 /// How to log in.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward login                                    (asks for a token)\n  keyward login -method=userpass username=ann      (asks for the password)\n  keyward login -method=approle role_id=ID          (asks for the secret id)\n  keyward login -method=approle role_id=@FILE secret_id=@FILE"
+    after_help = "Examples:\n  keyward login                                    (asks for a token)\n  keyward login -method=userpass username=ann      (asks for the password)\n  keyward login -method=approle role_id=ID          (asks for the secret id)\n  keyward login -method=approle role_id=@FILE secret_id=@FILE\n  keyward login -method=oidc                       (opens the browser)\n  keyward login -method=jwt role=ci jwt=@FILE\n  keyward login -method=kubernetes role=web\n  keyward login -method=cert -client-cert=FILE -client-key=FILE"
 )]
 pub(crate) struct Arguments {
-    /// `token`, `userpass`, `approle`, or another method; `keyward auth help METHOD` says what it takes
+    /// `token`, `userpass`, `approle`, `jwt`, `oidc`, `kubernetes`, `cert`, or another method; `keyward auth help METHOD` says what it takes
     #[arg(long, value_name = "NAME", default_value = "token")]
     method: String,
     /// Where the method is mounted; without it, at its own name
@@ -112,8 +116,11 @@ fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> 
 fn by_method(session: &mut Session, method: String, arguments: &Arguments) -> Result<Value, CliError> {
     let attempt = method::attempt(session, method, arguments.path.as_deref(), &arguments.words)?;
     let client = session.client_with(None)?;
-    let answer = client.put(&attempt.path, &attempt.body);
-    answer.map(|answer| answer.body).map_err(|error| refused::explain(&client.plain(), &attempt, error))
+    let answer = match attempt.method.as_str() {
+        "oidc" => browser::log_in(session, &client, &attempt),
+        _ => client.put(&attempt.path, &attempt.body).map(|answer| answer.body),
+    };
+    answer.map_err(|error| refused::explain(&client.plain(), &attempt, error))
 }
 
 /// A token that is tried, and that the server does not know.

@@ -213,10 +213,10 @@ fn not_offered(path: &str, said: &str) -> (String, Vec<String>) {
     let kind = said.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
     let is_login = path.starts_with("sys/auth/") || path.starts_with("sys/mounts/auth/");
     if is_login {
-        let hint = if matches!(kind, "approle" | "userpass") {
+        let hint = if matches!(kind, "approle" | "userpass" | "jwt" | "oidc" | "kubernetes" | "cert") {
             "give each caller a token instead: `keyward token create -policy=NAME`"
         } else {
-            "Keyward has `userpass` for people and `approle` for machines: `keyward auth enable userpass`"
+            "Keyward has `userpass` and `oidc` for people, and `approle`, `jwt`, `kubernetes` and `cert` for machines: `keyward auth enable userpass`"
         };
         return (format!("this server does not offer the login method `{kind}`"), vec![hint.into()]);
     }

@@ -1,7 +1,21 @@
-//! Log-in methods: a folder each.
+//! Log-in methods: a folder each. The methods that trust an outside issuer share `entries`, `text`, `remote` and [`jose`].
 
 pub mod token;
 
 pub mod userpass;
 
 pub mod approle;
+
+mod entries;
+
+mod text;
+
+mod remote;
+
+pub mod jose;
+
+pub mod jwt;
+
+pub mod kubernetes;
+
+pub mod cert;

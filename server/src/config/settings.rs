@@ -15,6 +15,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("listen.names", "a list of names and addresses, like [\"keyward.example\"]"),
     ("listen.workers", "a number of threads, like 4; 0 is one per core"),
     ("listen.open_metrics", YES_OR_NO),
+    ("listen.client_certificates", YES_OR_NO),
     ("seal.kind", "\"key_file\", \"shamir\" or \"passphrase\""),
     ("seal.key_file", "a file, like \"/mnt/keyward-key/key\""),
     ("seal.peer_unseal", YES_OR_NO),

@@ -323,6 +323,7 @@ impl App {
         self.batches.clear();
         self.stores.clear();
         self.refusals.clear();
+        self.logins.clear();
         self.unsealing.reset();
         self.generating.cancel();
         self.rekeying.cancel();

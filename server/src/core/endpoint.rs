@@ -284,6 +284,8 @@ pub struct Engine {
     pub holders: Option<Holders>,
     /// Of a log-in method: whether wrong credentials lock a name for a while, so that mounts have settings for that.
     pub locks: bool,
+    /// Of a log-in method: the format of the data that every member must know before it is enabled.
+    pub format: u32,
 }
 
 /// Where an engine may stand.
@@ -312,9 +314,10 @@ impl Engine {
         renew: None,
         holders: None,
         locks: false,
+        format: 1,
     };
     /// A log-in method without anything.
-    pub const AUTH: Self = Self { stands: Stands::Auth, locks: true, ..Self::SECRETS };
+    pub const AUTH: Self = Self { stands: Stands::Auth, locks: true, format: 2, ..Self::SECRETS };
 }
 
 impl fmt::Debug for Engine {

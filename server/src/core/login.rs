@@ -6,6 +6,10 @@
 
 pub mod lockout;
 
+pub mod causes;
+
+pub mod parsed;
+
 pub mod settings;
 
 pub mod turns;
@@ -14,8 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyward_model::Table;
 use keyward_model::event::EventKind;
+use keyward_model::{Id, Table};
 use keyward_policy::{Ask, Operation, sanitize_policies};
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
@@ -26,8 +30,9 @@ use crate::core::endpoint::Reply;
 use crate::core::mounts::{self, Mount};
 use crate::core::record::{self, Principal};
 use crate::core::refusal::Refusal;
-use crate::core::registry::Registry;
 use crate::core::subjects::admit::admit;
+use crate::core::subjects::asserted::Asserted;
+use crate::core::subjects::identity::Identity;
 use crate::core::token::ttl::SECOND;
 use crate::core::token::{self, Origin, SessionName, Token, TokenKind, batch};
 
@@ -40,12 +45,29 @@ pub struct Logins {
     pub failures: lockout::Failures,
     /// For the hashing of passwords.
     pub turns: Arc<turns::Turns>,
+    /// Why the last log-ins were refused.
+    pub causes: causes::Causes,
+    /// Configurations and roles, parsed.
+    pub parsed: parsed::Cache,
+}
+
+impl Logins {
+    /// Drops what a sealed node must not keep.
+    pub fn clear(&self) {
+        self.causes.clear();
+        self.parsed.clear();
+    }
 }
 
 impl Default for Logins {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        Self { failures: lockout::Failures::default(), turns: turns::Turns::new((cores / 2).max(1)) }
+        Self {
+            failures: lockout::Failures::default(),
+            turns: turns::Turns::new((cores / 2).max(1)),
+            causes: causes::Causes::default(),
+            parsed: parsed::Cache::default(),
+        }
     }
 }
 
@@ -66,10 +88,12 @@ pub struct Who {
     pub metadata: BTreeMap<String, String>,
     /// What the token may be.
     pub settings: Settings,
+    /// What an outside issuer says about the caller, if the method trusts one.
+    pub asserted: Option<Asserted>,
 }
 
 /// What a token of a log-in method may be by now, where it is renewed.
-pub type Renew = fn(&mut Draft<'_>, &Mount, &Token) -> Result<Settings, Refusal>;
+pub type Renew = fn(&mut Draft<'_>, &Mount, &Token, &Context<'_>) -> Result<Settings, Refusal>;
 
 /// Those who log in by a method, for who asks what they may do.
 #[derive(Clone, Copy)]
@@ -168,13 +192,30 @@ fn note_caller(context: &Context<'_>, principal: Principal) {
     });
 }
 
+/// The entity that the caller stands for, with what an issuer says about it.
+fn identify(context: &Context<'_>, draft: &mut Draft<'_>, who: &Who) -> Result<(Id, Identity), Refusal> {
+    let mount = context.mount()?;
+    let admitted = admit(draft, mount, &who.alias);
+    let Some(asserted) = &who.asserted else { return admitted };
+    let is_disabled = matches!(admitted, Err(Refusal::Forbidden(_)));
+    let updated = admitted.and_then(|(id, identity)| Ok((id, asserted.apply(draft, mount, &who.alias, id, identity)?)));
+    if let Err(Refusal::Forbidden(text) | Refusal::Malformed(text)) = &updated {
+        let cause = if is_disabled { "the entity is disabled" } else { text.as_ref() };
+        causes::note(context, &format!("{cause} (alias {:?})", who.alias));
+    }
+    match updated {
+        Err(Refusal::Forbidden(_)) => Err(Refusal::Forbidden("permission denied".into())),
+        other => other,
+    }
+}
+
 /// Makes the token of a log-in, in the command that confirms it.
 async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Refusal> {
     let mount = context.mount()?;
     let (token, text, identity, warning) = context
         .write(|draft| {
             let who = (claim.0)(draft)?;
-            let (entity, identity) = admit(draft, mount, &who.alias)?;
+            let (entity, identity) = identify(context, draft, &who)?;
             let settings = &who.settings;
             let policies = sanitize_policies(&settings.policies, !settings.no_default_policy);
             if policies.iter().any(|name| name == "root") {
@@ -205,7 +246,8 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Re
             };
             let name = if token.accessor.is_empty() { text.expose() } else { &token.accessor };
             note_caller(context, Principal::Entity(entity));
-            context.note(|facts| facts.token = Some(Arc::new(SessionName::of(name))));
+            let x5t = context.request.certificate.as_ref().map(|certificate| certificate.thumbprint().to_owned());
+            context.note(|facts| facts.token = Some(Arc::new(SessionName { x5t, ..SessionName::of(name) })));
             Ok((token, text, identity, warning))
         })
         .await?;
@@ -223,7 +265,7 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Re
 /// The method refuses to renew it, or its policies would be others.
 pub fn renewal(
     draft: &mut Draft<'_>,
-    registry: &Registry,
+    context: &Context<'_>,
     token: &Token,
 ) -> Result<Option<(Settings, Mount)>, Refusal> {
     let Some(login) = &token.login else { return Ok(None) };
@@ -231,9 +273,9 @@ pub fn renewal(
     let mount = opened.map(|opened| mounts::decode(opened.body.expose())).transpose()?;
     let mount = mount.ok_or(Refusal::MalformedList("failed to renew entry: the method is disabled".into()))?;
     mount.serving()?;
-    let engine = registry.engine(&mount.kind).and_then(|engine| engine.renew);
+    let engine = context.worker.app.registry.engine(&mount.kind).and_then(|engine| engine.renew);
     let Some(renew) = engine else { return Err(Refusal::malformed("lease is not renewable")) };
-    let settings = renew(draft, &mount, token)?;
+    let settings = renew(draft, &mount, token, context)?;
     if sanitize_policies(&settings.policies, !settings.no_default_policy) != token.policies {
         return Err(Refusal::Unnamed("failed to renew entry: policies have changed, not renewing".into()));
     }

@@ -284,7 +284,9 @@ impl Facts {
             let (kind, id) = token.subject();
             event.subject = Some(Subject::new(kind, Cow::Borrowed(id)));
             let cnf_jkt = token.jkt.as_deref().map(Cow::Borrowed);
-            event.auth = Some(Auth { token_jti_hash: Some(token.hash), cnf_jkt, ..Auth::new(Cow::Borrowed("token")) });
+            let x5t_s256 = token.x5t.as_deref().map(Cow::Borrowed);
+            event.auth =
+                Some(Auth { token_jti_hash: Some(token.hash), cnf_jkt, x5t_s256, ..Auth::new(Cow::Borrowed("token")) });
         }
         if let Some(login) = &self.login {
             event.subject = login.principal.as_ref().map(|principal| match principal {
@@ -292,7 +294,8 @@ impl Facts {
                 Principal::Alias(reference) => Subject::new("alias", Cow::Borrowed(reference)),
             });
             let token_jti_hash = self.token.as_ref().map(|token| token.hash);
-            event.auth = Some(Auth { token_jti_hash, ..Auth::new(Cow::Borrowed(login.method)) });
+            let x5t_s256 = self.token.as_ref().and_then(|token| token.x5t.as_deref()).map(Cow::Borrowed);
+            event.auth = Some(Auth { token_jti_hash, x5t_s256, ..Auth::new(Cow::Borrowed(login.method)) });
         }
         if let Some(member) = &self.member {
             event.subject = Some(Subject::new("node", Cow::Owned(member.to_uuid())));

@@ -22,6 +22,7 @@ use crate::core::sender::Evidence;
 use crate::core::strict;
 use crate::core::upload::Upload;
 use crate::limits::Room;
+use crate::tls::client::ClientCertificate;
 use keyward_wire::{duration, gotext, media_type, path};
 
 /// Where the node's numbers are.
@@ -114,6 +115,8 @@ pub struct Request {
     pub headers: HeaderMap,
     /// What it shows of its sender beside a token.
     pub evidence: Option<Rc<Evidence>>,
+    /// The client certificate of its connection.
+    pub certificate: Option<Rc<ClientCertificate>>,
     /// The verb that the client sent, where a router asks.
     pub via: Option<Method>,
     /// Where it came from.
@@ -333,6 +336,7 @@ impl Head {
             json: self.json,
             headers,
             evidence: None,
+            certificate: None,
             via: None,
             source,
             wrap_ttl: None,
@@ -429,6 +433,7 @@ impl Request {
             json: self.json,
             headers: self.headers.clone(),
             evidence: None,
+            certificate: None,
             via: None,
             callers_id: None,
             _room: None,

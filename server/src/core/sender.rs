@@ -1,4 +1,4 @@
-//! Who sends a request, as far as they proved it: by a DPoP proof (RFC 9449) beside the token.
+//! Who sends a request, as far as they proved it: by a DPoP proof (RFC 9449) or a client certificate (RFC 8705).
 //!
 //! A proof has a nonce that the process gave which takes it ([`proofs`]), so that one proof is taken once. Requests with a
 //! proof go to the leader: a client need not care which node gave it the nonce.
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use keyward_dpop::{Expected, Failure, Url, verify};
 use keyward_model::event::EventKind;
+use keyward_policy::grant::Grant;
 use keyward_wire::answer::Answer;
 
 pub use self::address::address;
@@ -35,15 +36,40 @@ const OTHER_ADDRESS: &str = "this server does not know that it goes by this host
 
 /// What the sender of a request proved beside its token.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Sender {
-    /// Thumbprint of the key that it holds.
-    pub jkt: Option<String>,
+pub enum Sender {
+    /// Nothing.
+    #[default]
+    Unbound,
+    /// That it holds the key with this thumbprint. A proof takes precedence over a certificate.
+    Key(Box<str>),
+    /// That it holds the key of the certificate with this thumbprint, whoever issued it.
+    Certificate(Box<str>),
 }
 
 impl Sender {
     /// As rules see it.
     pub fn proof(&self) -> keyward_cedar::Sender {
-        if self.jkt.is_some() { keyward_cedar::Sender::Dpop } else { keyward_cedar::Sender::Unbound }
+        match self {
+            Self::Unbound => keyward_cedar::Sender::Unbound,
+            Self::Key(_) => keyward_cedar::Sender::Dpop,
+            Self::Certificate(_) => keyward_cedar::Sender::Mtls,
+        }
+    }
+
+    /// Thumbprint of its key.
+    pub fn jkt(&self) -> Option<&str> {
+        if let Self::Key(jkt) = self { Some(jkt) } else { None }
+    }
+
+    /// Thumbprint of its certificate.
+    pub fn x5t(&self) -> Option<&str> {
+        if let Self::Certificate(x5t) = self { Some(x5t) } else { None }
+    }
+
+    /// Whether it proved what `grant` is bound to. A certificate does not hinder the use of an unbound grant: clients present
+    /// theirs on every connection.
+    pub fn fits(&self, grant: &Grant) -> bool {
+        grant.jkt.as_deref() == self.jkt() && grant.x5t.as_deref().is_none_or(|bound| self.x5t() == Some(bound))
     }
 }
 
@@ -79,11 +105,19 @@ impl Evidence {
 /// # Errors
 /// The proof is missing, is not for this request, needs another nonce, or was taken before.
 pub fn prove(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result<Sender, Refusal> {
-    let Some(evidence) = &request.evidence else { return Ok(Sender::default()) };
-    let sender = evidence.outcome.get_or_init(|| judge(worker, request, evidence, facts)).clone()?;
+    let x5t = request.certificate.as_ref().map(|certificate| certificate.thumbprint());
+    let sender = match (&request.evidence, x5t) {
+        (None, None) => return Ok(Sender::Unbound),
+        (None, Some(x5t)) => Sender::Certificate(x5t.into()),
+        (Some(evidence), _) => evidence.outcome.get_or_init(|| judge(worker, request, evidence, facts)).clone()?,
+    };
     // A name of its own for this request: the others of the token pay nothing.
     if let Some(name) = &mut facts.borrow_mut().token {
-        *name = Arc::new(SessionName { jkt: sender.jkt.clone(), ..SessionName::clone(name) });
+        *name = Arc::new(SessionName {
+            jkt: sender.jkt().map(str::to_owned),
+            x5t: x5t.map(str::to_owned),
+            ..SessionName::clone(name)
+        });
     }
     Ok(sender)
 }
@@ -113,7 +147,7 @@ fn judge(worker: &Worker, request: &Request, evidence: &Evidence, facts: &RefCel
             if is_due {
                 evidence.next_nonce.get_or_init(|| proofs.nonce());
             }
-            Ok(Sender { jkt: Some(proof.jkt) })
+            Ok(Sender::Key(proof.jkt.into()))
         }
         Err(NotTaken::Nonce) => Err(refused(Failure::NoNonce)),
         Err(NotTaken::Again) => {

@@ -236,6 +236,8 @@ pub struct SessionName {
     pub entity: Option<String>,
     /// Thumbprint of the key that the sender of this request proved to hold.
     pub jkt: Option<String>,
+    /// Thumbprint of the client certificate that this request came with.
+    pub x5t: Option<String>,
 }
 
 impl SessionName {
@@ -244,7 +246,7 @@ impl SessionName {
         let digest = Sha256::digest(accessor.as_bytes());
         let mut hash = [0; 16];
         hash.copy_from_slice(&digest[..16]);
-        Self { hash, hex: hex::encode(hash), entity: None, jkt: None }
+        Self { hash, hex: hex::encode(hash), entity: None, jkt: None, x5t: None }
     }
 
     /// Whom records name as the one who asks, and of which kind that is: the entity, or the token if it stands for none.

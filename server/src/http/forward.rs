@@ -29,6 +29,7 @@ use crate::core::route::Route;
 use crate::core::sender::Evidence;
 use crate::http::quota;
 use crate::peers::rows;
+use crate::tls::client::{self, ClientCertificate};
 
 /// How long a request waits for a leader before its caller is told to come back.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
@@ -61,6 +62,8 @@ pub(crate) const REQUEST: HeaderName = HeaderName::from_static("x-keyward-reques
 const ADDRESS: HeaderName = HeaderName::from_static("x-keyward-address");
 /// The verb that a client sent to a router, which asks: refusals are told in that API's words, and a proof names the verb.
 const VIA: HeaderName = HeaderName::from_static("x-keyward-via");
+/// The client certificate whose key the caller proved to the node that was asked.
+const CERTIFICATE: HeaderName = HeaderName::from_static("x-keyward-certificate");
 /// What a caller asks of a read: `stale` is answered at once from what this node has, if that is not too old.
 const CONSISTENCY: HeaderName = HeaderName::from_static("x-keyward-consistency");
 /// How old it may be, in milliseconds.
@@ -327,6 +330,9 @@ fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Body>> {
     if let Some(address) = request.evidence.as_ref().and_then(|evidence| evidence.address()) {
         headers.insert(ADDRESS, HeaderValue::try_from(address.to_string()).ok()?);
     }
+    if let Some(certificate) = &request.certificate {
+        headers.insert(CERTIFICATE, HeaderValue::try_from(certificate.encode()).ok()?);
+    }
     if let Some(via) = &request.via {
         headers.insert(VIA, HeaderValue::from_str(via.as_str()).ok()?);
     }
@@ -355,6 +361,14 @@ pub(crate) fn evidence(method: &Method, headers: &mut HeaderMap) -> Option<Rc<Ev
     Evidence::find(method, headers, || Url::parse(address?.to_str().ok()?))
 }
 
+/// The client certificate of a request that came over a link.
+pub(crate) fn certificate(worker: &Worker, headers: &mut HeaderMap) -> Option<Rc<ClientCertificate>> {
+    let field = headers.remove(CERTIFICATE)?;
+    // A member of an older release would pass on this field as a client wrote it.
+    worker.tables().ok().filter(|tables| tables.format >= client::FORMAT)?;
+    ClientCertificate::decode(field.to_str().ok()?).map(Rc::new)
+}
+
 /// The verb that a client sent to a router at the other node, if one asks.
 pub(crate) fn via(headers: &mut HeaderMap) -> Option<Method> {
     Method::from_bytes(headers.remove(VIA)?.as_bytes()).ok()
@@ -366,6 +380,7 @@ pub(crate) fn strip(headers: &mut HeaderMap) {
     headers.remove(REQUEST);
     headers.remove(ADDRESS);
     headers.remove(VIA);
+    headers.remove(CERTIFICATE);
 }
 
 #[cfg(test)]

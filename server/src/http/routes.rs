@@ -121,6 +121,7 @@ fn translated(
     let id = if is_first { request.id } else { Id::random(worker.app.barrier.entropy()) };
     let inner = head.with_body(id, request.received, headers, body, request.source)?;
     let mut inner = inner.through(via.clone());
+    inner.certificate.clone_from(&request.certificate);
     inner.evidence.clone_from(&request.evidence);
     Ok((Line { method: ask.method, uri }, inner))
 }

@@ -45,6 +45,7 @@ use crate::peers::leader_link::{LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW
 use crate::peers::listener::{Knock, MemberConnection, Visitor};
 use crate::peers::rows;
 use crate::tls::Acceptor;
+use crate::tls::client::{CHAIN_BYTES_MAX, ClientCertificate};
 
 /// Time for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -146,12 +147,14 @@ async fn accept(serving: Serving, worker: Rc<Worker>, listener: std::net::TcpLis
         let task = tokio::task::spawn_local(async move {
             drop(stream.set_nodelay(true));
             match &serving.tls {
-                None => connection(worker, stream, Version::HTTP_11, (peer.ip(), sitting), watcher).await,
+                None => connection(worker, stream, Version::HTTP_11, (peer.ip(), sitting), None, watcher).await,
                 Some(acceptor) => match tokio::time::timeout(HANDSHAKE_TIMEOUT, secured(acceptor, stream)).await {
                     Ok(Ok(stream)) => {
                         let agreed = stream.get_ref().1.alpn_protocol() == Some(b"h2");
                         let version = if agreed { Version::HTTP_2 } else { Version::HTTP_11 };
-                        connection(worker, stream, version, (peer.ip(), sitting), watcher).await;
+                        let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
+                        connection(worker, stream, version, (peer.ip(), sitting), certificate.map(Rc::new), watcher)
+                            .await;
                     }
                     Ok(Err(error)) => tracing::debug!(error = %error, "TLS handshake failed"),
                     Err(_) => tracing::debug!("TLS handshake took too long"),
@@ -193,11 +196,11 @@ async fn visit(worker: Rc<Worker>, knock: Knock, watcher: Watcher) {
 /// Requests that another node passes on to this one, which leads.
 async fn passed_on(worker: Rc<Worker>, connection: MemberConnection, watcher: Watcher) {
     let MemberConnection { peer, stream, seat, .. } = connection;
-    let limits = &worker.app.config.limits;
+    let head_bytes_max = worker.app.config.limits.header_bytes_max.saturating_add(CHAIN_BYTES_MAX);
     let mut builder = hyper::server::conn::http2::Builder::new(LocalExecutor);
     builder
         .timer(TokioTimer::new())
-        .max_header_list_size(u32::try_from(limits.header_bytes_max).unwrap_or(u32::MAX).saturating_mul(2))
+        .max_header_list_size(u32::try_from(head_bytes_max).unwrap_or(u32::MAX).saturating_mul(2))
         .max_concurrent_streams(PASSED_ON_MAX)
         .initial_connection_window_size(LINK_WINDOW_BYTES)
         .initial_stream_window_size(REQUEST_WINDOW_BYTES)
@@ -236,9 +239,11 @@ async fn handle_passed_on(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
     let is_known = has_token(worker, request.headers(), source);
     let method = via.as_ref().unwrap_or(request.method()).clone();
     let evidence = forward::evidence(&method, request.headers_mut());
+    let certificate = forward::certificate(worker, request.headers_mut());
     match read(worker, request, id, source, is_known, Head::read).await {
         Ok(mut request) => {
             request.evidence = evidence;
+            request.certificate = certificate;
             if let Some(via) = via {
                 request = request.through(via);
             }
@@ -268,6 +273,7 @@ async fn connection<S>(
     stream: S,
     version: Version,
     (source, seat): (IpAddr, Rc<Seat>),
+    certificate: Option<Rc<ClientCertificate>>,
     watcher: Watcher,
 ) where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
@@ -296,10 +302,10 @@ async fn connection<S>(
     let asked = Rc::new(Notify::new());
     let first = Rc::clone(&asked);
     let service = service_fn(move |request| {
-        let (worker, seat) = (Rc::clone(&worker), Rc::clone(&seat));
+        let (worker, seat, certificate) = (Rc::clone(&worker), Rc::clone(&seat), certificate.clone());
         let request = if version == Version::HTTP_2 { request } else { detached(request) };
         asked.notify_one();
-        async move { Ok::<_, std::convert::Infallible>(handle(worker, request, source, &seat).await) }
+        async move { Ok::<_, std::convert::Infallible>(handle(worker, request, source, certificate, &seat).await) }
     });
     let stream = TokioIo::new(timer.listen_to(stream));
     let mut served = pin!(watcher.watch(builder.serve_connection(stream, service).into_owned()));
@@ -347,7 +353,13 @@ fn detached<B: hyper::body::Body>(mut request: HttpRequest<B>) -> HttpRequest<B>
 }
 
 /// One HTTP exchange.
-async fn handle(worker: Rc<Worker>, request: HttpRequest<Incoming>, source: IpAddr, seat: &Seat) -> Response<Body> {
+async fn handle(
+    worker: Rc<Worker>,
+    request: HttpRequest<Incoming>,
+    source: IpAddr,
+    certificate: Option<Rc<ClientCertificate>>,
+    seat: &Seat,
+) -> Response<Body> {
     let worker = &worker;
     let id = Id::random(worker.app.barrier.entropy());
     let head = request.method() == Method::HEAD;
@@ -372,6 +384,7 @@ async fn handle(worker: Rc<Worker>, request: HttpRequest<Incoming>, source: IpAd
         Ok(mut request) => {
             forward::strip(&mut request.headers);
             request.evidence = evidence;
+            request.certificate = certificate;
             match router {
                 None => forward::settle(worker, &line, &Rc::new(request)).await,
                 Some(router) => Box::pin(routes::settle(worker, router, &line, &request)).await,

@@ -12,6 +12,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::prelude::{FromDer as _, GeneralName, Validity, X509Certificate};
 
 use super::TlsError;
+use super::client::AnyIssuer;
 use crate::files;
 
 /// A certificate and the key that belongs to it.
@@ -25,11 +26,11 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    /// Reads both.
+    /// Reads both. `asks_clients` says whether the listener asks for client certificates.
     ///
     /// # Errors
     /// [`TlsError`] with the file and what is wrong, also where the two do not belong together.
-    pub(super) fn read(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
+    pub(super) fn read(certificate: &Path, key: &Path, asks_clients: bool) -> Result<Self, TlsError> {
         let content = |path: &Path, why: String| TlsError::Content { path: path.to_owned(), why };
         let text = pem(certificate)?;
         let chain: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
@@ -56,10 +57,11 @@ impl Pair {
             let why = format!("the certificate of the key {} must be the first in this file", key.display());
             return Err(content(certificate, why));
         }
+        let clients = AnyIssuer { asks: asks_clients, algorithms: provider.signature_verification_algorithms };
         let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .map_err(|error| content(certificate, error.to_string()))?
-            .with_no_client_auth()
+            .with_client_cert_verifier(Arc::new(clients))
             .with_single_cert(chain, private)
             .map_err(|error| match error {
                 rustls::Error::InconsistentKeys(_) => {
@@ -162,7 +164,7 @@ mod tests {
         let (certificate_file, key_file) = (folder.path().join("x.pem"), folder.path().join("x.key"));
         fs::write(&certificate_file, certificate).unwrap();
         fs::write(&key_file, key).unwrap();
-        Pair::read(&certificate_file, &key_file).map_err(|error| error.to_string())
+        Pair::read(&certificate_file, &key_file, true).map_err(|error| error.to_string())
     }
 
     #[test]

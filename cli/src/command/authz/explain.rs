@@ -59,6 +59,9 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
 /// The answer in words: what was decided, then why, a line each.
 fn lines(answer: &Value) -> Vec<String> {
     let text = |name: &str| printable(answer[name].as_str().unwrap_or_default());
+    if answer["action"] == "login" {
+        return vec![format!("denied: {} may not log in at {}", text("subject"), text("mount")), text("hint")];
+    }
     let is_allowed = answer["decision"] == "allow";
     let (subject, action) = (text("subject"), text("action").replace('_', " "));
     let uri = answer["uri"].as_str().or(answer["resource"].as_str());

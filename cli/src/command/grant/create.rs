@@ -250,6 +250,7 @@ pub(super) fn facts(grant: &Value) -> Vec<(&'static str, String)> {
         ("purpose", text("purpose")),
         ("uses", Some(words::uses(grant["max_uses"].as_u64()))),
         ("bound to", grant["cnf"]["jkt"].as_str().map(|thumbprint| format!("the key {thumbprint}"))),
+        ("bound to", grant["cnf"]["x5t#S256"].as_str().map(|thumbprint| format!("the certificate {thumbprint}"))),
     ];
     facts.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect()
 }

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use super::issued;
 use crate::command::{Session, auth};
 use crate::env::pasted;
 use crate::error::CliError;
@@ -20,8 +21,8 @@ pub(crate) struct Method {
     pub(crate) help: &'static str,
 }
 
-/// The methods that Keyward and its command line know.
-pub(crate) const METHODS: [Method; 2] = [
+/// The methods of this kind that Keyward has.
+const METHODS: [Method; 2] = [
     Method {
         name: "userpass",
         who: "username",
@@ -52,7 +53,7 @@ pub(crate) const METHODS: [Method; 2] = [
 const BY_PASSWORD: [&str; 3] = ["ldap", "okta", "radius"];
 
 /// The other methods of OpenBao and Vault. What they want is sent as it was given.
-const OTHERS: [&str; 9] = ["alicloud", "aws", "azure", "cert", "gcp", "github", "jwt", "kubernetes", "oidc"];
+const OTHERS: [&str; 5] = ["alicloud", "aws", "azure", "gcp", "github"];
 
 /// A user name that nobody has. What a method says to it shows that the method is there.
 const NOBODY: &str = "nobody-at-all";
@@ -82,7 +83,13 @@ pub(crate) fn canonical(name: &str) -> String {
 
 /// Whether this is a method that we have heard of.
 pub(super) fn is_known(name: &str) -> bool {
-    name == "token" || named(name).is_some() || OTHERS.contains(&name)
+    name == "token" || named(name).is_some() || offered().any(|(own, _)| own == name) || OTHERS.contains(&name)
+}
+
+/// The methods that Keyward has beside tokens, each with what `auth help` says.
+pub(crate) fn offered() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let issued = issued::METHODS.iter().map(|method| (method.name, method.help));
+    METHODS.iter().map(|method| (method.name, method.help)).chain(issued)
 }
 
 fn named(name: &str) -> Option<&'static Method> {
@@ -92,6 +99,9 @@ fn named(name: &str) -> Option<&'static Method> {
 
 /// What somebody meant who gave the name of a method or its arguments, but no `-method`.
 pub(super) fn meant(words: &[String]) -> Option<String> {
+    if let Some(method) = issued::METHODS.iter().find(|method| words.iter().any(|word| word == method.name)) {
+        return Some(format!("-method={}", method.name));
+    }
     let means = |method: &&Method, word: &String| {
         word == method.name || word.split_once('=').is_some_and(|(name, _)| name == method.who)
     };
@@ -111,6 +121,9 @@ pub(super) fn attempt(
 ) -> Result<Attempt, CliError> {
     if let Some(method) = named(&name) {
         return by_name(session, name, method, path, words);
+    }
+    if let Some(method) = issued::METHODS.iter().find(|method| method.name == name) {
+        return method.attempt(session, path, words);
     }
     let mut members = input::members(words)?.members;
     members.values_mut().for_each(without_line_end);

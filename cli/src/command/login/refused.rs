@@ -1,13 +1,18 @@
 //! Why a login failed, in one sentence for whoever tried it.
 
-use super::method::{Attempt, METHODS, is_known};
+use super::method::{Attempt, is_known, offered};
 use crate::client::Client;
 use crate::error::{CliError, Refusal};
+use crate::output::printable;
 
 /// Says what `error` means for a login. Servers answer 403 to a name that is locked and to a method that they do not have, so
 /// that they are asked once more, without any secret, which of the two it is.
 pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> CliError {
     let CliError::Refused(refusal) = error else { return error };
+    if let Some(id) = &refusal.why.decision {
+        let hint = format!("an administrator sees why: `keyward authz explain {}`", printable(id));
+        return CliError::Absent(format!("the login at `auth/{}/` was refused", attempt.mount), Some(hint));
+    }
     let said = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
     let who = attempt.who.as_deref().unwrap_or_default();
     match refusal.status {
@@ -56,7 +61,7 @@ fn no_method(client: &Client, attempt: &Attempt) -> CliError {
         format!("`{method}` is no login method of this server")
     };
     let mut hints =
-        vec!["methods: token, userpass, approle; one at another path: -method=userpass -path=PATH".to_owned()];
+        vec!["methods: token, userpass, approle, jwt, oidc, kubernetes, cert; one at another path: -method=userpass -path=PATH".to_owned()];
     // What a server shows to everybody.
     let shown =
         client.get("sys/internal/ui/mounts", &[]).ok().flatten().map(|answer| answer.body["data"]["auth"].clone());
@@ -69,7 +74,7 @@ fn no_method(client: &Client, attempt: &Attempt) -> CliError {
     if !shown.is_empty() {
         hints.push(format!("this server shows: {}", shown.join(", ")));
     }
-    if METHODS.iter().any(|known| known.name == method) {
+    if offered().any(|(name, _)| name == method) {
         let path = if method == mount { String::new() } else { format!("-path={mount} ") };
         hints.push(format!("an administrator adds it: keyward auth enable {path}{method}"));
     }

@@ -53,10 +53,10 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 }
 
 /// What a token of the role may be by now. It keeps the policies that it was made with.
-pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token) -> Result<Settings, Refusal> {
+pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
     let name = token.meta.as_ref().and_then(|meta| meta.get("role_name")).map(String::as_str).unwrap_or_default();
     let role = rows::role(draft, mount.id, name)?;
-    let kept = |role: Role| Settings { policies: token.policies.clone(), no_default_policy: true, ..role.token };
+    let kept = |role: Role| role.token.with_policies_of(token);
     role.map(kept).ok_or_else(|| {
         Refusal::Unnamed(
             format!("failed to renew entry: role {} does not exist during renewal", gotext::quote(name)).into(),
@@ -103,5 +103,5 @@ fn who(mount: &Mount, role: Role, secret: Option<SecretId>) -> Who {
     if let Some(secret) = secret.filter(|secret| !secret.token_bound_cidrs.is_empty()) {
         settings.bound_cidrs = secret.token_bound_cidrs;
     }
-    Who { alias: role_id, display_name: mount.display_name(), metadata, settings }
+    Who { alias: role_id, display_name: mount.display_name(), metadata, settings, asserted: None }
 }

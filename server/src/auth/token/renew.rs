@@ -66,7 +66,7 @@ async fn extend(
     texts: &Texts,
 ) -> Result<Answer, Refusal> {
     let increment = context.params.duration("increment")?.unwrap_or(0).saturating_mul(SECOND);
-    let (mount, registry) = (context.mount()?, context.worker.app.registry);
+    let mount = context.mount()?;
     context.note(|facts| facts.set(EventKind::TokenRenewed, "renew", "token"));
     let (token, warning) = context
         .write(|draft| {
@@ -78,7 +78,7 @@ async fn extend(
             if !token.renewable {
                 return Err(texts.fixed.clone());
             }
-            let (bounds, usual) = match login::renewal(draft, registry, &token)? {
+            let (bounds, usual) = match login::renewal(draft, context, &token)? {
                 Some((settings, method)) => (settings.bounds(&method), settings.ttl_s),
                 None => (bounds(&token, mount.default_lease(), mount.max_lease()), token.ttl_s),
             };

@@ -84,7 +84,7 @@ async fn prove(context: &Context<'_>, turn: &Turn, name: &str, password: SecretB
 }
 
 /// What a token of the user may be by now.
-pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token) -> Result<Settings, Refusal> {
+pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
     let name = token.login.as_ref().map(|login| login.alias.as_str()).unwrap_or_default();
     let user = user::get(draft, mount.id, name)?;
     let gone = Refusal::MalformedList("failed to renew entry: the user does not exist any more".into());
@@ -97,5 +97,6 @@ fn who(mount: &Mount, name: &str, settings: Settings) -> Who {
         display_name: format!("{}-{name}", mount.display_name()),
         metadata: BTreeMap::from([("username".to_owned(), name.to_owned())]),
         settings,
+        asserted: None,
     }
 }

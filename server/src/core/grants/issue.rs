@@ -15,6 +15,7 @@ use crate::core::context::Context;
 use crate::core::decision::{Question, Ruling};
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::{formats, references};
+use crate::tls::client;
 
 /// What somebody wants a grant for.
 #[derive(Debug)]
@@ -105,7 +106,8 @@ pub fn judge(context: &Context<'_>, wanted: Wanted) -> Result<Judged, Refusal> {
         uri: wanted.uri.to_string(),
         purpose: wanted.purpose,
         audience: enforcement.secrets_audience.clone(),
-        jkt: context.permit.sender().jkt.clone(),
+        jkt: context.permit.sender().jkt().map(str::to_owned),
+        x5t: context.permit.sender().x5t().map(str::to_owned),
         issued: Timestamp(0),
         expires: Timestamp(0),
         max_uses,
@@ -134,7 +136,7 @@ pub async fn write(context: &Context<'_>, judged: Vec<Judged>, jti: Option<&str>
     let own = context.facts().borrow().clone();
     let grants = context
         .write(|draft| {
-            formats::demand(draft, FORMAT)?;
+            formats::demand(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
             let mut written = Vec::with_capacity(judged.len());
             for (at, (judged, handle)) in judged.iter().zip(&handles).enumerate() {
                 let key = handle.key();

@@ -74,7 +74,7 @@ impl Worker {
         if !rows::is_holder(session, &grant.holder) {
             return refuse(Problem::GRANT_SUBJECT_MISMATCH);
         }
-        if grant.jkt != sender.jkt {
+        if !sender.fits(grant) {
             return Ok(Presented { opened, owed: Owed::Drift });
         }
         let barrier = &self.app.barrier;
@@ -97,6 +97,8 @@ impl Worker {
         let mut bounds = None;
         if !opened.decided.load().as_ref().is_some_and(|before| before.holds(&decided, grant.revalidate)) {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
+            // The decision is kept for later uses, so it counts only what each of them must prove.
+            let sender = if grant.jkt.is_some() || grant.x5t.is_some() { sender } else { &Sender::Unbound };
             let question = Question {
                 purpose: grant.purpose.as_deref(),
                 sender: sender.proof(),

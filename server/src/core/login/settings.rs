@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 
 use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
+use crate::core::token::Token;
 use crate::core::token::ttl::{Bounds, SECOND};
 
 /// The parameters that every method declares for its users or roles.
@@ -214,6 +215,11 @@ impl Settings {
             shown.insert(name.to_owned(), value);
         }
         shown
+    }
+
+    /// These settings with the policies that `token` already has, for methods whose renewals outlast a change of policies.
+    pub fn with_policies_of(self, token: &Token) -> Self {
+        Self { policies: token.policies.clone(), no_default_policy: true, ..self }
     }
 
     /// What bounds the life of such a token of `mount`.

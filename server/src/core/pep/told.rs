@@ -62,13 +62,20 @@ fn find(worker: &Worker, request: &Request, facts: &Facts) -> Option<Arc<Refused
     };
     let tables = worker.tables().ok()?;
     let question = verdict::question(&tables.mounts, request, &params, &target, &anew.borrow())?;
-    let proved = facts.token.as_ref().is_some_and(|token| token.jkt.is_some());
-    let sender = if proved { Sender::Dpop } else { Sender::Unbound };
+    let sender = match &facts.token {
+        Some(token) if token.jkt.is_some() => Sender::Dpop,
+        Some(token) if token.x5t.is_some() => Sender::Mtls,
+        _ => Sender::Unbound,
+    };
     Some(worker.note_refused(&session, request, None, Some(&Question { sender, ..question })))
 }
 
 /// Adds to a refusal what its caller may know: in a problem document, or in header fields on Vault's paths.
 pub(super) fn add(request: &Request, refusal: &Refusal, facts: &Facts, mut answer: Answer) -> Answer {
+    if facts.login.is_some() {
+        let id = facts.details.as_ref().and_then(|details| details.decision_id.as_deref());
+        answer.headers.extend(id.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (DECISION, id)));
+    }
     let Some(refused) = &facts.refused else { return answer };
     let hint = refused.hint();
     if request.face != Face::Compatible {

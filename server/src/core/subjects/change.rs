@@ -55,6 +55,7 @@ pub fn remove_entity(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
 pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     rules::name(&alias.place.name)?;
     rules::metadata(&alias.custom_metadata)?;
+    rules::metadata(&alias.metadata)?;
     let others = rows::aliases_of(draft, alias.entity)?;
     if others.iter().any(|other| other.id != alias.id && other.place.mount == alias.place.mount) {
         return Err(Refusal::malformed("Alias already exists for requested entity and mount accessor"));
@@ -105,7 +106,7 @@ pub fn remove_aliases_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usi
     Ok(true)
 }
 
-/// Puts a group in place; its members stay as they are.
+/// Puts a group in place; its members stay, except those that came by an alias which it no longer has.
 ///
 /// # Errors
 /// Another one has its name or its alias; a member of the cluster runs a release without groups.
@@ -121,6 +122,9 @@ pub fn put_group(draft: &mut Draft<'_>, group: &Group) -> Result<(), Refusal> {
     if old != group.alias {
         if let Some(old) = old {
             remove_group_alias(draft, &old)?;
+            if group.alias.as_ref().is_none_or(|alias| alias.place != old.place) {
+                set_members(draft, rows::ENTITY_MEMBERS, group.id, &[])?;
+            }
         }
         if let Some(alias) = &group.alias {
             rules::name(&alias.place.name)?;
@@ -203,7 +207,7 @@ fn set_members(draft: &mut Draft<'_>, of: Id, group: Id, wanted: &[Id]) -> Resul
     Ok(())
 }
 
-fn put_member(draft: &mut Draft<'_>, of: Id, group: Id, member: Id) -> Result<(), Refusal> {
+pub(super) fn put_member(draft: &mut Draft<'_>, of: Id, group: Id, member: Id) -> Result<(), Refusal> {
     let columns = Columns { group: member.0.to_vec(), ..Columns::default() };
     Ok(draft.put(Table::Subjects, &rows::member_key(of, group, member), columns, b"")?)
 }

@@ -47,7 +47,7 @@ impl Identity {
             id: alias.id.to_uuid(),
             name: alias.place.name,
             custom_metadata: alias.custom_metadata,
-            ..template::Alias::default()
+            metadata: alias.metadata,
         });
         let entity = template::Entity {
             id: entity.id.to_uuid(),
@@ -97,6 +97,14 @@ impl Worker {
                 rows::entity_at(&mut Seen { keyring: &keyring, reader: self.reader() }, login.mount, &login.alias)?;
             if let Some(owner) = owner.filter(|owner| *owner != entity) {
                 found.open = self.identity_of(owner)?.open;
+            }
+            // Templates see the metadata of this token's log-in. A later log-in under the same name, such as a job of
+            // another branch, must not change what this token can read.
+            let aliases = found.subject.entity.iter_mut().flat_map(|entity| &mut entity.aliases);
+            for alias in aliases.filter(|alias| !alias.metadata.is_empty()) {
+                if self.tables()?.mounts.iter().any(|at| at.id == login.mount && at.accessor == alias.mount_accessor) {
+                    alias.metadata = session.token.meta.clone().unwrap_or_default();
+                }
             }
         }
         let identity = match known {

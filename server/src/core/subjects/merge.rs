@@ -63,6 +63,7 @@ mod tests {
             entity: Id([entity; 16]),
             place: Place { mount: Id([mount; 16]), accessor: format!("auth_{mount}"), name: format!("name-{id}") },
             custom_metadata: BTreeMap::new(),
+            metadata: BTreeMap::new(),
             created: Timestamp(0),
             updated: Timestamp(0),
             merged_from: Vec::new(),

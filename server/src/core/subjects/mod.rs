@@ -21,5 +21,7 @@ pub mod identity;
 
 pub mod admit;
 
+pub mod asserted;
+
 /// The format of the data from which on there are subjects, and a mount for them.
 pub const FORMAT: u32 = 2;

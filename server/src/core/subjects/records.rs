@@ -39,6 +39,9 @@ pub struct Alias {
     pub place: Place,
     /// What an administrator noted about it.
     pub custom_metadata: BTreeMap<String, String>,
+    /// What the log-in method said about it at the last log-in.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub metadata: BTreeMap<String, String>,
     /// When it was made.
     pub created: Timestamp,
     /// When it was last changed.
@@ -126,6 +129,7 @@ impl Alias {
             entity,
             place,
             custom_metadata: BTreeMap::new(),
+            metadata: BTreeMap::new(),
             created: now,
             updated: now,
             merged_from: Vec::new(),

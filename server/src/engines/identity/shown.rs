@@ -44,6 +44,7 @@ pub(super) fn entity(rows: &mut impl Rows, mounts: &MountTable, entity: &Entity)
 pub(super) fn alias(mounts: &MountTable, alias: &Alias) -> Value {
     let mut shown = placed(mounts, alias.id, alias.entity, &alias.place, (alias.created, alias.updated));
     shown["custom_metadata"] = notes(&alias.custom_metadata);
+    shown["metadata"] = notes(&alias.metadata);
     shown["local"] = false.into();
     shown["merged_from_canonical_ids"] = some(uuids(&alias.merged_from));
     shown

@@ -101,11 +101,12 @@ pub(super) fn jti(body: Members<'_>) -> Result<Option<String>, Refusal> {
     word(body, "jti", "`jti` must be 1 to 128 visible ASCII characters")
 }
 
-/// A grant is bound to the key that this request proves, and to no other.
+/// A grant is bound to the key or the certificate that this request proves, and to no other.
 pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<(), Refusal> {
     let Some(raw) = body.get("cnf") else { return Ok(()) };
-    let asked = raw.get("jkt").and_then(|raw| raw.string().map(std::borrow::Cow::into_owned));
-    if asked.is_some() && asked == context.permit.sender().jkt {
+    let [jkt, x5t] = ["jkt", "x5t#S256"].map(|name| raw.get(name).and_then(Raw::string));
+    let (asked, sender) = ((jkt.as_deref(), x5t.as_deref()), context.permit.sender());
+    if asked != (None, None) && asked == (sender.jkt(), sender.x5t()) {
         Ok(())
     } else {
         Err(Refusal::Problem(Problem::BINDING_MISMATCH))

@@ -182,7 +182,7 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     let found = named(context, id)?;
     let grant: &Grant = &found.grant;
     let now = context.worker.app.barrier.judged_at();
-    if !rows::is_holder(context.session()?, &grant.holder) || context.permit.sender().jkt != grant.jkt {
+    if !rows::is_holder(context.session()?, &grant.holder) || !context.permit.sender().fits(grant) {
         return Err(Refusal::Problem(Problem::GRANT_SUBJECT_MISMATCH));
     }
     if !grant.renewable || grant.standing(now) == Standing::Revoked {

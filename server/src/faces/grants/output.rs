@@ -76,7 +76,11 @@ fn subject(holder: &Holder) -> String {
 }
 
 fn bound_to(grant: &Grant) -> Value {
-    grant.jkt.as_ref().map_or(Value::Null, |jkt| json!({ "jkt": jkt }))
+    match (&grant.jkt, &grant.x5t) {
+        (Some(jkt), _) => json!({ "jkt": jkt }),
+        (None, Some(x5t)) => json!({ "x5t#S256": x5t }),
+        (None, None) => Value::Null,
+    }
 }
 
 /// A moment on this face: UTC with milliseconds.

@@ -171,6 +171,17 @@ fn missing(
 fn decided(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
     let (worker, session) = (context.worker, context.session()?);
     let reads = reads_rules(context)?;
+    if let Some(cause) = worker.app.logins.causes.find(id).filter(|_| reads) {
+        return Ok(json!({
+            "decision": "deny",
+            "decision_id": cause.id,
+            "at": cause.at.rfc3339(),
+            "subject": cause.source.to_string(),
+            "action": "login",
+            "mount": cause.mount,
+            "hint": cause.text,
+        }));
+    }
     let found = worker.app.refusals.find(id).filter(|refused| reads || refused.is_of(session));
     let Some(refused) = found else { return Err(unknown(context)) };
     let is_own = refused.is_of(session);

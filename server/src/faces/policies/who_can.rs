@@ -224,8 +224,9 @@ impl Search<'_> {
             let tables = self.context.worker.tables()?;
             let mount = tables.mounts.iter().find(|mount| mount.id == login.mount);
             let known = token.meta.as_ref();
-            let name =
-                known.and_then(|meta| meta.get("role_name").or_else(|| meta.get("username"))).unwrap_or(&login.alias);
+            let name = known
+                .and_then(|meta| ["role_name", "role", "cert_name", "username"].iter().find_map(|key| meta.get(*key)))
+                .unwrap_or(&login.alias);
             let noun = mount.and_then(|mount| mount.engine?.holders).map_or("login", |holders| holders.noun);
             let place = mount.map_or("former", |mount| somebody::place(mount));
             return Ok((1, format!("{place} {noun} {name}")));

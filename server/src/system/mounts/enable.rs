@@ -25,8 +25,6 @@ type Options = Option<BTreeMap<String, String>>;
 
 /// What `token_type` may say of an auth method.
 pub(super) const TOKEN_TYPES: [&str; 5] = ["", "default-service", "default-batch", "service", "batch"];
-/// The format of the data in which mounts of log-in methods can be kept.
-const FORMAT_OF_METHODS: u32 = 2;
 
 /// Makes the mount that the request describes.
 ///
@@ -61,8 +59,8 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
                 if let Some(taken) = table.iter().find(|m| m.path.starts_with(&place) || place.starts_with(&m.path)) {
                     return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
                 }
-                if auth {
-                    formats::demand(draft, FORMAT_OF_METHODS)?;
+                if let Some(method) = context.worker.app.registry.engine(&mount.kind).filter(|_| auth) {
+                    formats::demand(draft, method.format)?;
                 }
                 let mut mount = mount.clone();
                 if let Some(settled) = &settled {

@@ -6,23 +6,8 @@ use crate::build::PLUGIN_VERSION;
 use crate::core::refusal::Refusal;
 
 /// Login methods that Vault and OpenBao have built in, and this server does not.
-const METHODS: [&str; 15] = [
-    "alicloud",
-    "aws",
-    "azure",
-    "cert",
-    "cf",
-    "gcp",
-    "github",
-    "jwt",
-    "kerberos",
-    "kubernetes",
-    "ldap",
-    "oci",
-    "oidc",
-    "okta",
-    "radius",
-];
+const METHODS: [&str; 11] =
+    ["alicloud", "aws", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
 
 /// The same of secrets engines.
 const ENGINES: [&str; 21] = [
@@ -53,7 +38,7 @@ const ENGINES: [&str; 21] = [
 pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
     let why = match auth {
         true if METHODS.contains(&name) => {
-            ": Keyward does not offer this login method, there is nothing to install; use `approle`, `userpass` or tokens"
+            ": Keyward does not offer this login method, there is nothing to install; use `approle`, `cert`, `jwt`, `kubernetes`, `oidc`, `userpass` or tokens"
         }
         false if ENGINES.contains(&name) => {
             ": Keyward does not offer this secrets engine, there is nothing to install; use `kv`"

@@ -1,0 +1,121 @@
+//! `login -method=oidc`: sends the browser to the provider, and takes its redirect on a port of this machine.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper::{Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use keyward_model::Id;
+use keyward_server::clock::OsEntropy;
+use keyward_wire::fields::parse_bool;
+use reqwest::Url;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+
+use super::method::Attempt;
+use crate::client::Client;
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::printable;
+
+/// How long a person has to log in at the provider.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+const PATH: &str = "/oidc/callback";
+
+type Query = BTreeMap<String, String>;
+
+/// Runs the flow, and gives the server's answer with the token.
+pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) -> Result<Value, CliError> {
+    let option = |name: &str, default: &str| attempt.body[name].as_str().unwrap_or(default).to_owned();
+    let wrong = |text: &str| CliError::Usage(text.to_owned());
+    let port: u16 = option("port", "8250").parse().map_err(|_| wrong("`port` is a number up to 65535"))?;
+    let skips = parse_bool(&option("skip_browser", "false")).ok_or_else(|| wrong("`skip_browser` is true or false"))?;
+    let failed = |error| {
+        CliError::Local(format!("cannot listen for the browser on port {port}: {error}; name another with port=N"))
+    };
+    let listener = TcpListener::bind((option("listenaddress", "127.0.0.1"), port)).map_err(failed)?;
+    let redirect_uri = format!(
+        "{}://{}:{}{PATH}",
+        option("callbackmethod", "http"),
+        option("callbackhost", "localhost"),
+        option("callbackport", &listener.local_addr().map_err(failed)?.port().to_string())
+    );
+    let (flow, nonce) = (format!("auth/{}/oidc", attempt.mount), Id::random(&OsEntropy).to_uuid());
+    let asked = json!({ "role": option("role", ""), "redirect_uri": redirect_uri, "client_nonce": nonce });
+    let answer = client.plain().put(&format!("{flow}/auth_url"), &asked)?.body;
+    let url = answer["data"]["auth_url"].as_str().and_then(|url| Url::parse(url).ok());
+    // The desktop would open any other scheme with some program.
+    let url = url.filter(|url| matches!(url.scheme(), "https" | "http")).ok_or_else(|| {
+        let hint = format!("an administrator adds {redirect_uri} to allowed_redirect_uris of the role");
+        CliError::Absent("the server gives no address to log in at".into(), Some(hint))
+    })?;
+    session.output.hint(&format!("log in with your browser at\n\n    {url}\n"));
+    if !skips && open(&url).is_err() {
+        session.output.hint("no browser could be started; open the address yourself");
+    }
+    let state = query(&url).remove("state").unwrap_or_default();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let came = runtime.block_on(async { tokio::time::timeout(WAIT_MAX, redirect(listener, &state)).await });
+    let came = came.map_err(|_| CliError::Absent("the browser did not come back within 5 minutes".into(), None))?;
+    let came = came.map_err(failed)?;
+    let Some(code) = came.get("code") else {
+        let said = |name: &str| came.get(name).map(|text| printable(text));
+        let text = format!("the provider refused the login: {}", said("error").unwrap_or_default());
+        return Err(CliError::Absent(text, said("error_description")));
+    };
+    let answer =
+        client.get(&format!("{flow}/callback"), &[("state", &state), ("code", code), ("client_nonce", &nonce)])?;
+    Ok(answer.map(|answer| answer.body).unwrap_or_default())
+}
+
+fn open(url: &Url) -> std::io::Result<()> {
+    let usual = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
+    let mut command = Command::new(std::env::var_os("BROWSER").unwrap_or_else(|| usual.into()));
+    command.arg(url.as_str()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(drop)
+}
+
+fn query(url: &Url) -> Query {
+    url.query_pairs().into_owned().collect()
+}
+
+/// Waits for the request with our state. Browsers also open idle connections and ask for icons.
+async fn redirect(listener: TcpListener, state: &str) -> std::io::Result<Query> {
+    listener.set_nonblocking(true)?;
+    let listener = tokio::net::TcpListener::from_std(listener)?;
+    let (sender, mut receiver) = mpsc::channel(1);
+    loop {
+        tokio::select! {
+            Some(query) = receiver.recv() => return Ok(query),
+            accepted = listener.accept() => drop(tokio::spawn(serve(accepted?.0, state.to_owned(), sender.clone()))),
+        }
+    }
+}
+
+/// Answers one request, and then passes it on if it is the redirect.
+async fn serve(stream: tokio::net::TcpStream, state: String, sender: mpsc::Sender<Query>) {
+    let found = std::sync::OnceLock::new();
+    let service = service_fn(|request: Request<Incoming>| {
+        let url = Url::parse(&format!("http://localhost{}", request.uri())).ok().filter(|url| url.path() == PATH);
+        let mut response = Response::new(Full::<Bytes>::default());
+        match url.as_ref().map(query).filter(|query| query.get("state") == Some(&state)) {
+            Some(query) => {
+                found.get_or_init(|| query);
+                *response.body_mut() = "You can close this page. The terminal shows the result of the login.\n".into();
+            }
+            None => *response.status_mut() = StatusCode::NOT_FOUND,
+        }
+        std::future::ready(Ok::<_, Infallible>(response))
+    });
+    let mut http = hyper::server::conn::http1::Builder::new();
+    http.keep_alive(false).serve_connection(TokioIo::new(stream), service).await.ok();
+    if let Some(query) = found.into_inner() {
+        sender.send(query).await.ok();
+    }
+}

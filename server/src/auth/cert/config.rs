@@ -1,0 +1,42 @@
+//! `config`: the settings of a mount. It works without any.
+
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::auth::entries;
+use crate::auth::text::set;
+use crate::core::context::Context;
+use crate::core::refusal::Refusal;
+
+/// Under the names of the parameters.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Config {
+    /// Tokens are renewed without their certificate.
+    pub(super) disable_binding: bool,
+    /// The alias gets the metadata of the token, for templates in policies.
+    pub(super) enable_identity_alias_metadata: bool,
+    /// Kept for clients that compare it.
+    ocsp_cache_size: i64,
+}
+
+pub(super) fn current(context: &Context<'_>) -> Result<Config, Refusal> {
+    Ok(entries::config::<Config>(context)?.map(|config| **config).unwrap_or_default())
+}
+
+pub(super) fn read(context: &Context<'_>) -> Result<Answer, Refusal> {
+    Ok(Answer::data(&json!(current(context)?)))
+}
+
+pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let (params, mount) = (context.params, context.mount()?.id);
+    let decide = |draft: &mut Draft<'_>| {
+        let mut config: Config = entries::get(draft, mount, entries::CONFIG)?.unwrap_or_default();
+        set(&mut config.disable_binding, params.bool("disable_binding")?);
+        set(&mut config.enable_identity_alias_metadata, params.bool("enable_identity_alias_metadata")?);
+        set(&mut config.ocsp_cache_size, params.int("ocsp_cache_size")?);
+        entries::put(draft, mount, entries::CONFIG, &config)
+    };
+    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+}

@@ -1,0 +1,39 @@
+//! The service account of the pod that this process runs in.
+
+use std::path::PathBuf;
+
+use keyward_model::Secret;
+use url::Url;
+
+/// Where Kubernetes mounts a service account, unless `KEYWARD_SERVICE_ACCOUNT_DIR` names another folder.
+const FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// What a pod calls its API server.
+const NAMES: [&str; 3] = ["kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
+
+/// The pod's token. It is read for each use, since the kubelet replaces it.
+///
+/// # Errors
+/// The file, and why it cannot be read.
+pub fn token() -> Result<Secret<String>, String> {
+    let text = Secret::new(read("token")?);
+    Ok(Secret::new(text.expose().trim().to_owned()))
+}
+
+/// The certificate authority of the pod's cluster, as PEM.
+pub(super) fn authority() -> Result<String, String> {
+    read("ca.crt")
+}
+
+/// Whether `url` names the API server of the pod's own cluster.
+pub(super) fn is_own_api_server(url: &Url) -> bool {
+    let (host, port) = (url.host_str().unwrap_or_default().trim_matches(['[', ']']), url.port().unwrap_or(443));
+    let is = |variable, value: &str| std::env::var(variable).is_ok_and(|own| own == value);
+    let is_by_address = is("KUBERNETES_SERVICE_HOST", host) && is("KUBERNETES_SERVICE_PORT", &port.to_string());
+    // A path could lead through the API server's proxy to any service.
+    url.scheme() == "https" && url.path() == "/" && (NAMES.contains(&host.trim_end_matches('.')) || is_by_address)
+}
+
+fn read(name: &str) -> Result<String, String> {
+    let path = std::env::var_os("KEYWARD_SERVICE_ACCOUNT_DIR").map_or_else(|| FOLDER.into(), PathBuf::from).join(name);
+    std::fs::read_to_string(&path).map_err(|error| format!("open {}: {error}", path.display()))
+}

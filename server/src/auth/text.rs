@@ -1,0 +1,79 @@
+//! Texts that administrators and callers give: parameters, PEM files, patterns.
+
+use keyward_model::Secret;
+use keyward_wire::fields::Params;
+
+use crate::core::refusal::Refusal;
+
+/// Characters of a caller's value that a cause quotes.
+const QUOTED_CHARS_MAX: usize = 128;
+
+/// A text parameter; empty if it is not given.
+pub(super) fn given(params: &Params<'_>, name: &str) -> Result<String, Refusal> {
+    Ok(params.string(name)?.unwrap_or_default().into_owned())
+}
+
+/// A credential, without the blanks, line ends and byte order mark of the file that it came from.
+pub(super) fn credential(params: &Params<'_>, name: &str) -> Result<Secret<String>, Refusal> {
+    Ok(Secret::new(trimmed(&params.string(name)?.unwrap_or_default()).to_owned()))
+}
+
+/// Replaces a setting if its parameter is given.
+pub(super) fn set<T>(setting: &mut T, given: Option<impl Into<T>>) {
+    if let Some(given) = given {
+        *setting = given.into();
+    }
+}
+
+/// The refusal of a setting that OpenBao has. To store it without effect would mislead.
+pub(super) fn unsupported(setting: &str, instead: &str) -> Refusal {
+    Refusal::malformed(format!("Keyward does not support {setting}; {instead}"))
+}
+
+/// PEM without indentation, carriage returns and byte order marks.
+pub(super) fn pem(text: &str) -> String {
+    text.lines().map(trimmed).filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
+}
+
+fn trimmed(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+}
+
+/// A caller's value as the cause of a refusal shows it: in JSON, and cut.
+pub(super) fn quoted(value: &(impl serde::Serialize + ?Sized)) -> String {
+    let mut text = serde_json::to_string(value).unwrap_or_default();
+    if let Some((end, _)) = text.char_indices().nth(QUOTED_CHARS_MAX) {
+        text.replace_range(end.., "…");
+    }
+    text
+}
+
+/// Whether `text` matches a pattern in which `*` stands for any characters.
+pub(super) fn glob(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
+    inner.and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn by_definition(pattern: &[u8], text: &[u8]) -> bool {
+        match pattern {
+            [] => text.is_empty(),
+            [b'*', rest @ ..] => (0..=text.len()).any(|at| by_definition(rest, &text[at..])),
+            [first, rest @ ..] => text.first() == Some(first) && by_definition(rest, &text[1..]),
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_star_stands_for_any_characters(pattern in "[aä*]{0,6}", text in "[aä]{0,6}") {
+            prop_assert_eq!(glob(&pattern, &text), by_definition(pattern.as_bytes(), text.as_bytes()));
+        }
+    }
+}

@@ -1,0 +1,251 @@
+"""What the log-in tests share: processes on loopback, certificates, and an issuer of JWTs.
+
+Run one file with `KEYWARD_BIN=… python -m unittest test_jwt` in this folder. PyJWT and `cryptography` sign, so nothing
+that Keyward verifies was made by its own code.
+"""
+
+import atexit
+import datetime
+import http.server
+import ipaddress
+import itertools
+import json
+import os
+import pathlib
+import shutil
+import socket
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import unittest
+import urllib.parse
+
+import hvac
+import jwt
+import requests
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+
+KEYWARD = os.environ["KEYWARD_BIN"]
+FOLDER = pathlib.Path(tempfile.mkdtemp())
+atexit.register(shutil.rmtree, FOLDER, ignore_errors=True)
+POD = FOLDER / "pod"
+ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": str(FOLDER), "KEYWARD_SERVICE_ACCOUNT_DIR": str(POD)}
+NUMBERS = itertools.count()
+
+
+def program(name, variable):
+    found = os.environ.get(variable) or shutil.which(name)
+    if not found:
+        print(f"NOT TESTED: log-ins with {name}: it is not on the PATH, and {variable} is not set", file=sys.stderr)
+        raise unittest.SkipTest(name)
+    return found
+
+
+def file(text=""):
+    path = FOLDER / f"file{next(NUMBERS)}"
+    path.touch(0o600)
+    path.write_bytes(text.encode())
+    return str(path)
+
+
+def port():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return listener.getsockname()[1]
+
+
+def wait_for(look, seconds=90):
+    end = time.monotonic() + seconds
+    while True:
+        try:
+            if found := look():
+                return found
+        except (requests.ConnectionError, hvac.exceptions.VaultError):
+            if time.monotonic() > end:
+                raise
+        assert time.monotonic() < end, "waited in vain"
+        time.sleep(0.05)
+
+
+class Process(subprocess.Popen):
+    """A program that ends with the tests."""
+
+    def __init__(self, *words, **variables):
+        self.path = file()
+        with open(self.path, "w") as log:
+            super().__init__(words, env=ENVIRONMENT | variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        atexit.register(lambda: (self.kill(), self.wait()))
+
+    def log(self):
+        return pathlib.Path(self.path).read_text()
+
+
+def private_pem(key):
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+
+
+def public_pem(key):
+    return key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+
+
+def moment(seconds):
+    return datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=seconds)
+
+
+class Certificate:
+    def __init__(self, subject, issuer=None, *extensions, ca=False, life=(-3600, 3600)):
+        self.key, self.name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string(subject)
+        self.serial, signer = x509.random_serial_number(), issuer or self
+        builder = x509.CertificateBuilder(signer.name, self.name, self.key.public_key(), self.serial)
+        builder = builder.not_valid_before(moment(life[0])).not_valid_after(moment(life[1]))
+        builder = builder.add_extension(x509.BasicConstraints(ca, None), True)
+        for extension in (
+            x509.KeyUsage(True, False, False, False, False, ca, ca, False, False),
+            x509.SubjectKeyIdentifier.from_public_key(self.key.public_key()),
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.key.public_key()),
+            *extensions,
+        ):
+            builder = builder.add_extension(extension, False)
+        self.x509 = builder.sign(signer.key, hashes.SHA256())
+        self.pem = self.x509.public_bytes(Encoding.PEM).decode()
+        self.chain = self.pem + issuer.chain if issuer else ""
+        self.files = file(self.chain or self.pem), file(private_pem(self.key))
+
+
+CA = Certificate("CN=servers", ca=True)
+SERVER = Certificate("CN=server", CA, x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]))
+
+
+def http_call(verb, url, **more):
+    return requests.request(verb, url, verify=CA.files[0], timeout=60, **more)
+
+
+class Node:
+    """A Keyward with TLS: a new one with the secret `secret/app` and the policy `app`, or one that joins another."""
+
+    def __init__(self, joins=None, listen="", **variables):
+        address, name = f"127.0.0.1:{port()}", f"node{next(NUMBERS)}"
+        self.url, self.data = f"https://{address}", FOLDER / name
+        config = file(
+            f'data = "{self.data}"\n[listen]\naddress = "{address}"\ntls = "files"\n{listen}\n'
+            f'certificate = "{SERVER.files[0]}"\nkey = "{SERVER.files[1]}"\n'
+            f'[cluster]\nlisten = "127.0.0.1:{port()}"\nnode_name = "{name}"\n'
+        )
+        join = ["--join", joins.write("sys/cluster/join-token")["data"]["join_token"]] if joins else []
+        self.process = Process(KEYWARD, "server", "--config", config, *join, **variables)
+        wait_for(lambda: self.call("GET", "sys/seal-status"))
+        self.root = self.client(joins.root.token if joins else self.call("PUT", "sys/init").json()["root_token"])
+        wait_for(self.root.is_authenticated)
+        if not joins:
+            self.write("sys/mounts/secret", type="kv-v2")
+            self.write("secret/data/app", data={"word": "one"})
+            self.write("sys/policies/acl/app", policy='path "secret/data/app" { capabilities = ["read"] }')
+
+    def client(self, token="", certificate=None):
+        return hvac.Client(self.url, token, cert=certificate and certificate.files, verify=CA.files[0])
+
+    def write(self, path, **data):
+        return self.root.write_data(path, data=data)
+
+    def call(self, verb, path, body=None, token="", certificate=None, headers=None, **more):
+        headers, cert = {"X-Vault-Token": token, **(headers or {})}, certificate and certificate.files
+        return http_call(verb, f"{self.url}/v1/{path}", json=body, headers=headers, cert=cert, **more)
+
+    def start(self, *words, **variables):
+        return Process(*words, VAULT_ADDR=self.url, VAULT_CACERT=CA.files[0], **variables)
+
+    def run(self, *words, status=0, **variables):
+        process = self.start(*words, **variables)
+        assert process.wait(60) == status, process.log()
+        return process.log()
+
+
+class Case(unittest.TestCase):
+    """Tests of one method, each at a mount of its own."""
+
+    node = method = None
+
+    def setUp(self):
+        self.mount, self.answers = f"{self.method}{next(NUMBERS)}", set()
+        self.at = f"auth/{self.mount}"
+        self.node.root.sys.enable_auth_method(self.method, path=self.mount)
+        self.accessor = self.node.root.sys.list_auth_methods()[f"{self.mount}/"]["accessor"]
+
+    def reads(self, token, path="app"):
+        return self.node.call("GET", f"secret/data/{path}", token=token).ok
+
+    def token(self, answer):
+        self.assertEqual(answer.status_code, 200, answer.text + self.node.process.log()[-600:])
+        return answer.json()["auth"]["client_token"]
+
+    def refused(self, answer, cause, status=400):
+        """All refusals of a test have the same body. The cause is in the log and in the explanation."""
+        self.answers.add(answer.text)
+        self.assertEqual((answer.status_code, len(self.answers)), (status, 1), (cause, self.answers))
+        self.assertGreaterEqual(answer.elapsed.total_seconds(), 0.25)
+        decision = answer.headers["Keyward-Decision"]
+        self.assertIn(cause, self.node.write("policies/explain", decision_id=decision)["hint"])
+        lines = wait_for(lambda: [line for line in self.node.process.log().splitlines() if decision in line])
+        self.assertIn(cause, lines[0].replace('\\"', '"'))
+
+    def invalid(self, text):
+        return self.assertRaisesRegex(hvac.exceptions.InvalidRequest, text)
+
+
+class Issuer:
+    """An issuer whose answers a test sets. A page is a JSON value, or a function that gives status and value."""
+
+    def __init__(self):
+        issuer, self.requests = self, []
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.form = dict(
+                    urllib.parse.parse_qsl(self.rfile.read(int(self.headers["Content-Length"] or 0)).decode())
+                )
+                issuer.requests.append(self)
+                page = issuer.pages.get(self.path, lambda _: (404, {}))
+                status, value = page(self) if callable(page) else (200, page)
+                body = json.dumps(value).encode()
+                self.send_response(status)
+                self.send_header("Content-Length", str(len(body)))
+                self.end_headers()
+                self.wfile.write(body)
+
+            do_POST = do_GET
+
+            def log_message(self, *_):
+                pass
+
+        server, tls = (
+            http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler),
+            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
+        )
+        tls.load_cert_chain(*SERVER.files)
+        server.socket, server.handle_error = tls.wrap_socket(server.socket, server_side=True), lambda *_: None
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.url = f"https://127.0.0.1:{server.server_port}"
+        self.discovery = {f"{name}_endpoint": f"{self.url}/{name}" for name in ("authorization", "token", "userinfo")}
+        self.discovery |= {"issuer": self.url, "jwks_uri": f"{self.url}/keys"}
+        self.pages = {"/.well-known/openid-configuration": self.discovery}
+        self.rotate()
+
+    def rotate(self, key=None, algorithm="RS256"):
+        self.key, self.algorithm, self.kid = (
+            key or rsa.generate_private_key(65537, 2048),
+            algorithm,
+            f"k{next(NUMBERS)}",
+        )
+        public = jwt.get_algorithm_by_name(algorithm).to_jwk(self.key.public_key(), as_dict=True)
+        self.pages["/keys"] = {"keys": [{"kty": "of the future"}, public | {"kid": self.kid}]}
+
+    def sign(self, headers=None, **claims):
+        now = int(time.time())
+        claims = {"iss": self.url, "sub": "job", "aud": "keyward", "iat": now, "exp": now + 600} | claims
+        claims = {name: value for name, value in claims.items() if value is not None}
+        return jwt.encode(claims, self.key, self.algorithm, {"kid": self.kid, **(headers or {})})

@@ -1,0 +1,146 @@
+"""Log-ins with a client certificate, and grants that are bound to one. The requests go through a follower."""
+
+import base64
+import json
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
+from harness import KEYWARD, Case, Certificate, Node, file, moment, private_pem, program
+
+ROOT = Certificate("CN=root", ca=True)
+ISSUING = Certificate("CN=issuing", ROOT, ca=True)
+WEB, OTHER = Certificate("CN=web1.example", ISSUING), Certificate("CN=web1.example", ISSUING)
+URI = "keyward+kv2://secret/app"
+
+
+def encoded(data):
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+class Cert(Case):
+    node, method = Node(), "cert"
+    follower = Node(joins=node)
+
+    def setUp(self):
+        super().setUp()
+        self.role(certificate=ROOT.pem.replace("\n", "\r\n"), allowed_common_names="web*.example", token_policies="app")
+
+    def role(self, name="web", **settings):
+        self.node.write(f"{self.at}/certs/{name}", **settings)
+
+    def login(self, certificate, headers=None, **body):
+        return self.follower.call("POST", f"{self.at}/login", body, certificate=certificate, headers=headers)
+
+    def renews(self, token, certificate):
+        return self.follower.call("POST", "auth/token/renew-self", token=token, certificate=certificate).ok
+
+    def revoke(self, certificate, issuer):
+        entry = x509.RevokedCertificateBuilder(certificate.serial, moment(0)).build()
+        crl = x509.CertificateRevocationListBuilder(issuer.name, moment(0), moment(60), [], [entry])
+        self.node.write(
+            f"{self.at}/crls/all", crl=crl.sign(issuer.key, hashes.SHA256()).public_bytes(Encoding.PEM).decode()
+        )
+
+    def test_three_clients(self):
+        for node in (self.node, self.follower):
+            client = node.client(certificate=WEB)
+            auth = client.auth.cert.login(cert_pem=WEB.files[0], key_pem=WEB.files[1], mount_point=self.mount)["auth"]
+            self.assertEqual(auth["metadata"]["serial_number"], str(WEB.serial))
+        words = "login", "-method=cert", f"-path={self.mount}", "-token-only"
+        words += f"-client-cert={WEB.files[0]}", f"-client-key={WEB.files[1]}", "name=web"
+        self.assertTrue(self.reads(self.follower.run(KEYWARD, *words).strip()))
+        self.assertTrue(self.reads(self.follower.run(program("vault", "KEYWARD_VAULT"), *words).strip()))
+
+    def test_wrong_certificates_get_one_answer(self):
+        name, for_servers = "CN=web1.example", x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
+        for cause, certificate in {
+            "expired at": Certificate(name, ISSUING, life=(-60, -2)),
+            "not valid before": Certificate(name, ISSUING, life=(600, 900)),
+            "is not trusted": Certificate(name),
+            "InvalidSignature": Certificate(name, Certificate("CN=root", ca=True)),
+            "EndEntityUsedAsCa": Certificate(name, Certificate("CN=leaf", ROOT)),
+            "an intermediate certificate has expired": Certificate(
+                name, Certificate("CN=old", ROOT, ca=True, life=(-60, -2))
+            ),
+            "lacks clientAuth": Certificate(name, ISSUING, for_servers),
+            "allowed_common_names": Certificate("CN=db.example", ISSUING),
+        }.items():
+            self.refused(self.login(certificate), cause)
+        self.refused(self.login(WEB, name="db"), "does not exist")
+        claimed = ",".join(encoded(one.x509.public_bytes(Encoding.DER)) for one in (WEB, ISSUING))
+        self.refused(self.login(None, {"X-Keyward-Certificate": claimed}), "no client certificate")
+        ended = Certificate("CN=ended", ca=True, life=(-60, -2))
+        self.role(certificate=ended.pem)
+        self.refused(self.login(Certificate(name, ended)), '"CN=ended" expired')
+        with self.invalid("private key"):
+            self.role(certificate=WEB.pem + private_pem(WEB.key))
+
+    def test_a_single_certificate_goes_before_its_authority(self):
+        self.role("zone", certificate=WEB.chain)
+        self.assertEqual(self.login(WEB).json()["auth"]["metadata"]["cert_name"], "zone")
+        self.refused(self.login(OTHER, name="zone"), "a single certificate")
+
+    def test_uris_and_extensions(self):
+        uri = x509.SubjectAlternativeName([x509.UniformResourceIdentifier("spiffe://example/web")])
+        stage = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.2.3.4"), b"\x0c\x04prod")
+        self.role(allowed_common_names="", allowed_uri_sans="spiffe://example/*")
+        self.role(required_extensions="1.2.3.4:pr*", allowed_metadata_extensions="1.2.3.4")
+        self.assertEqual(self.login(Certificate("O=x", ROOT, uri, stage)).json()["auth"]["metadata"]["1-2-3-4"], "prod")
+        self.refused(self.login(Certificate("O=x", ROOT, uri)), "required extension")
+        self.refused(self.login(WEB), "allowed_uri_sans")
+
+    def test_renewal_and_revocation(self):
+        token = self.token(self.login(WEB))
+        self.assertEqual([self.renews(token, one) for one in (WEB, OTHER, None)], [True, False, False])
+        self.node.write(f"{self.at}/config", disable_binding=True)
+        self.assertTrue(self.renews(token, None))
+        self.revoke(WEB, ISSUING)
+        self.assertFalse(self.renews(token, WEB))
+        self.refused(self.login(WEB), "revoked by crls/all")
+        self.token(self.login(OTHER))
+        self.revoke(ISSUING, ROOT)
+        self.refused(self.login(OTHER), '"CN=issuing" is revoked')
+
+    def test_a_grant_is_bound_to_the_certificate(self):
+        token, thumbprint = self.token(self.login(WEB)), encoded(WEB.x509.fingerprint(hashes.SHA256()))
+        cnf = {"x5t#S256": thumbprint}
+
+        def issue(certificate, **body):
+            return self.follower.call("POST", "grants", {"uri": URI, **body}, token, certificate).json()
+
+        def use(grant, certificate):
+            headers = {"Keyward-Grant": grant["handle"]}
+            return self.follower.call("POST", "secrets/read", {"uri": URI}, token, certificate, headers)
+
+        for grant in (issue(WEB, max_uses=5), issue(WEB, max_uses=None, cnf=cnf)):
+            self.assertEqual(grant["cnf"], cnf)
+            self.assertEqual([use(grant, one).json()["code"] for one in (OTHER, None)], ["BINDING_DRIFT"] * 2)
+            self.assertTrue(use(grant, WEB).ok)
+        self.assertEqual(issue(OTHER, cnf=cnf)["code"], "BINDING_MISMATCH")
+        self.assertTrue(use(issue(None), WEB).ok)
+        records = [path.read_bytes() for path in (self.node.data / "audit").rglob("*") if path.is_file()]
+        self.assertTrue(any(f'"x5t_s256":"{thumbprint}"'.encode() in text for text in records))
+
+    def test_a_rule_can_demand_a_certificate(self):
+        rule = {"id": "bound", "effect": "allow", "principal": "policy:app", "actions": ["secrets:read"]}
+        rule |= {"resources": ["secret/bound"], "conditions": {"senderBinding": "mtls"}}
+        self.node.run(
+            KEYWARD,
+            "authz",
+            "policy",
+            "write",
+            "-yes",
+            "bound",
+            file(json.dumps(rule)),
+            VAULT_TOKEN=self.node.root.token,
+        )
+        self.node.write("secret/data/bound", data={"word": "two"})
+        token = self.token(self.login(WEB))
+        answers = [self.follower.call("GET", "secret/data/bound", None, token, one) for one in (WEB, None)]
+        self.assertEqual([answer.status_code for answer in answers], [200, 403])
+
+    def test_a_listener_that_does_not_ask(self):
+        self.node = self.follower = Node(listen="client_certificates = false")
+        self.setUp()
+        self.refused(self.login(WEB), "no client certificate")

@@ -1,0 +1,157 @@
+"""Log-ins with a JWT."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import jwt
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from harness import CA, KEYWARD, Case, Certificate, Issuer, Node, file, port, private_pem, program, public_pem, wait_for
+
+
+class Jwt(Case):
+    node, method = Node(), "jwt"
+
+    def setUp(self):
+        super().setUp()
+        self.issuer = Issuer()
+        self.configure(oidc_discovery_url=self.issuer.url, oidc_discovery_ca_pem=CA.pem)
+        self.role(user_claim="sub", bound_audiences="keyward", token_policies="app")
+
+    def configure(self, **settings):
+        return self.node.write(f"{self.at}/config", **settings)
+
+    def role(self, **settings):
+        self.node.write(f"{self.at}/role/ci", role_type="jwt", **settings)
+
+    def login(self, token=None, role="ci", **claims):
+        return self.node.call("POST", f"{self.at}/login", {"role": role, "jwt": token or self.issuer.sign(**claims)})
+
+    def test_both_forms_of_a_github_subject(self):
+        self.role(user_claim="repository_id", bound_claims={"repository_id": "456789", "ref": "refs/heads/main"})
+        entities = set()
+        for repository in ("acme/shop", "acme@123456/shop@456789"):
+            claims = {"sub": f"repo:{repository}:ref:refs/heads/main", "ref": "refs/heads/main"}
+            token = self.issuer.sign(repository_id="456789", **claims)
+            auth = self.node.client().auth.jwt.jwt_login("ci", token, path=self.mount)["auth"]
+            self.assertTrue(self.reads(auth["client_token"]))
+            entities.add(auth["entity_id"])
+        self.assertEqual(len(entities), 1)
+        self.refused(self.login(repository_id="9", **claims), 'claim "repository_id" is "9", expected "456789"')
+        self.refused(self.login(repository_id=456789, **claims), 'is 456789, expected "456789"')
+
+    def test_every_algorithm_from_pem_and_jwks(self):
+        keys = {f"{kind}{bits}": self.issuer.key for kind in ("RS", "PS") for bits in (256, 384, 512)}
+        curves = {"ES256": ec.SECP256R1(), "ES384": ec.SECP384R1(), "ES512": ec.SECP521R1()}
+        keys |= {name: ec.generate_private_key(curve) for name, curve in curves.items()}
+        for algorithm, key in (keys | {"EdDSA": ed25519.Ed25519PrivateKey.generate()}).items():
+            self.issuer.rotate(key, algorithm)
+            self.configure(jwt_validation_pubkeys="\ufeff" + public_pem(key).replace("\n", "\r\n  "))
+            self.token(self.login())
+            self.configure(jwks_url=f"{self.issuer.url}/keys", jwks_ca_pem=CA.pem)
+            self.token(self.login())
+        self.configure(jwt_validation_pubkeys=public_pem(key), jwt_supported_algs="RS256")
+        self.refused(self.login(), "EdDSA is not in jwt_supported_algs")
+
+    def test_wrong_tokens_get_one_answer(self):
+        good = self.issuer.sign()
+        cases = {
+            "expired": {"exp": 1000, "iat": 900},
+            "which is not a number": {"exp": "never"},
+            'claim "iss"': {"iss": "another"},
+            'claim "aud" is []': {"aud": None},
+            "a list of strings": {"aud": ["keyward", 5]},
+            "the user claim": {"sub": ""},
+            "critical": {"headers": {"crit": ["x"], "x": 1}},
+            'key id "unknown"': {"headers": {"kid": "unknown"}},
+            "does not exist": {"token": good, "role": "nobody"},
+            "the signature": {"token": Issuer().sign({"kid": self.issuer.kid})},
+            '"HS256" is not supported': {"token": jwt.encode({}, "k" * 32)},
+            '"none" is not supported': {"token": jwt.encode({}, None, "none")},
+            "longer than": {"padding": "x" * 70000},
+        }
+        answers = list(ThreadPoolExecutor(4).map(lambda case: self.login(**case), cases.values()))
+        for cause, answer in zip(cases, answers):
+            self.refused(answer, cause)
+        self.assertNotIn(good.split(".")[2], self.node.process.log())
+        asked = {"decision_id": answers[0].headers["Keyward-Decision"]}
+        self.assertEqual(self.node.call("POST", "policies/explain", asked, self.token(self.login())).status_code, 404)
+
+    def test_a_valid_token_of_a_caller_who_is_shut_out(self):
+        entity = self.login().json()["auth"]["entity_id"]
+        self.refused(self.login(sub="JOB"), "other letter case", 403)
+        self.node.write(f"identity/entity/id/{entity}", disabled=True)
+        self.refused(self.login(), "the entity is disabled", 403)
+        self.role(token_bound_cidrs="192.0.2.0/24")
+        self.refused(self.login(sub="other"), "token_bound_cidrs", 403)
+
+    def test_a_slow_issuer_holds_up_nobody_and_its_new_key_replaces_the_old(self):
+        old, asked, go_on = self.issuer.sign(), threading.Event(), threading.Event()
+        self.token(self.login(old))
+        self.issuer.rotate()
+        self.issuer.requests.clear()
+        keys = self.issuer.pages["/keys"]
+        self.issuer.pages["/keys"] = lambda _: (asked.set(), go_on.wait(), (200, keys))[2]
+        with_new_key = ThreadPoolExecutor().submit(wait_for, self.login)
+        self.assertTrue(asked.wait(60))
+        self.token(self.login(old))
+        self.assertFalse(with_new_key.done())
+        go_on.set()
+        self.token(with_new_key.result())
+        self.assertEqual([request.path for request in self.issuer.requests].count("/keys"), 1)
+        self.refused(self.login(old), "no RS256 key is known")
+
+    def test_an_issuer_that_is_down_or_wrong_lets_nobody_in(self):
+        url, self.issuer.discovery["issuer"] = self.issuer.url, "another"
+        self.issuer.pages |= {"/text": "hello", "/large": {"keys": ["x" * 600000]}}
+        for cause, settings in {
+            "nothing answers": {"jwks_url": f"https://127.0.0.1:{port()}"},
+            "not trusted": {"jwks_url": f"{url}/keys", "jwks_ca_pem": Certificate("CN=other", ca=True).pem},
+            "answers 404": {"jwks_url": f"{url}/missing"},
+            "a JSON object": {"jwks_url": f"{url}/text"},
+            "too large": {"jwks_url": f"{url}/large"},
+            "names the issuer": {"oidc_discovery_url": url, "oidc_discovery_ca_pem": CA.pem},
+        }.items():
+            settings = {"jwks_ca_pem": CA.pem} | settings
+            with self.invalid(cause):
+                self.configure(**settings)
+            self.configure(skip_jwks_validation=True, **settings)
+            self.refused(self.login(), cause)
+        for key in (private_pem(self.issuer.key), public_pem(rsa.generate_private_key(65537, 1024)), "text"):
+            with self.invalid("valid public keys"):
+                self.configure(jwt_validation_pubkeys=key)
+
+    def test_groups_follow_the_last_login(self):
+        self.role(groups_claim="groups", token_policies="")
+        group = self.node.write("identity/group", name="ops", type="external", policies="app")["data"]["id"]
+        alias = self.node.write("identity/group-alias", name="ops", mount_accessor=self.accessor, canonical_id=group)
+        first = self.token(self.login(groups=["ops", "unknown", ""]))
+        self.assertTrue(self.reads(first))
+        self.token(self.login(groups=["OPS"]))
+        self.assertFalse(self.reads(first))
+        self.assertEqual(self.login(groups="ops").json()["auth"]["identity_policies"], ["app"])
+        self.node.root.delete(f"identity/group-alias/id/{alias['data']['id']}")
+        self.assertFalse(self.reads(first))
+
+    def test_templates_see_the_claims_of_their_own_login(self):
+        path = "secret/data/{{identity.entity.aliases.%s.metadata.stage}}" % self.accessor
+        self.node.write("sys/policies/acl/stage", policy='path "%s" { capabilities = ["read"] }' % path)
+        self.role(claim_mappings={"environment": "stage"}, token_policies="stage")
+        tokens = [self.token(self.login(environment=stage)) for stage in ("test", "app")]
+        self.assertEqual([self.reads(token) for token in tokens], [False, True])
+
+    def test_a_token_is_renewed_while_its_role_exists_and_ends_with_its_mount(self):
+        token = self.token(self.login())
+        self.token(self.node.call("POST", "auth/token/renew-self", token=token))
+        self.node.root.auth.jwt.delete_role("ci", path=self.mount)
+        self.assertIn("does not exist", self.node.call("POST", "auth/token/renew-self", token=token).text)
+        self.node.root.sys.disable_auth_method(self.mount)
+        self.assertFalse(self.reads(token))
+
+    def test_command_lines(self):
+        saved = "jwt=@" + file("\ufeff" + self.issuer.sign() + "\r\n")
+        login = KEYWARD, "login", "-method=jwt", f"-path={self.mount}", "-token-only", saved
+        self.assertTrue(self.reads(self.node.run(*login, "role=ci").strip()))
+        advice = self.node.run(*login, "role=cd", status=2).split("`")[-2].split()[1:]
+        self.assertIn('role "cd": it does not exist', self.node.run(KEYWARD, *advice, VAULT_TOKEN=self.node.root.token))
+        vault = program("vault", "KEYWARD_VAULT")
+        self.assertTrue(self.reads(self.node.run(vault, "write", "-field=token", f"{self.at}/login", "role=ci", saved)))

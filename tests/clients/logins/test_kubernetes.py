@@ -1,0 +1,160 @@
+"""Log-ins of service accounts, against a real API server with etcd."""
+
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import jwt
+from cryptography.hazmat.primitives.asymmetric import rsa
+from harness import CA, FOLDER, KEYWARD, POD, SERVER, Case, Issuer, Node, Process
+from harness import file, http_call, port, private_pem, program, public_pem, wait_for
+
+PORT, KEY, ISSUER = port(), rsa.generate_private_key(65537, 2048), "https://cluster.invalid"
+HOST = f"https://127.0.0.1:{PORT}"
+
+
+def api(verb, path, **body):
+    return http_call(verb, HOST + path, json=body or None, headers={"Authorization": "Bearer admin"})
+
+
+def account(name="web", namespace="shop", audiences=("keyward",)):
+    """A token of this service account, which is made if it is missing."""
+    api("POST", "/api/v1/namespaces", metadata={"name": namespace, "labels": {"team": namespace}})
+    accounts = f"/api/v1/namespaces/{namespace}/serviceaccounts"
+    api("POST", accounts, metadata={"name": name})
+    return api("POST", f"{accounts}/{name}/token", spec={"audiences": audiences}).json()["status"]["token"]
+
+
+def changed(token, key=KEY, **changes):
+    claims = jwt.decode(token, options={"verify_signature": False}) | changes
+    return jwt.encode(claims, key, "RS256", jwt.get_unverified_header(token))
+
+
+class Kubernetes(Case):
+    method = "kubernetes"
+
+    @classmethod
+    def setUpClass(cls):
+        server, etcd = program("kube-apiserver", "KEYWARD_KUBE_APISERVER"), program("etcd", "KEYWARD_ETCD")
+        store, peer, key = f"http://127.0.0.1:{port()}", f"http://127.0.0.1:{port()}", file(private_pem(KEY))
+        Process(
+            etcd,
+            f"--data-dir={FOLDER}/etcd",
+            "--unsafe-no-fsync",
+            f"--initial-cluster=default={peer}",
+            f"--listen-client-urls={store}",
+            f"--advertise-client-urls={store}",
+            f"--listen-peer-urls={peer}",
+            f"--initial-advertise-peer-urls={peer}",
+        )
+        cls.server = Process(
+            server,
+            f"--etcd-servers={store}",
+            "--bind-address=127.0.0.1",
+            f"--secure-port={PORT}",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            "--authorization-mode=RBAC",
+            f"--tls-cert-file={SERVER.files[0]}",
+            f"--tls-private-key-file={SERVER.files[1]}",
+            f"--service-account-key-file={key}",
+            f"--service-account-signing-key-file={key}",
+            f"--service-account-issuer={ISSUER}",
+            "--token-auth-file=" + file("admin,admin,1,system:masters"),
+        )
+        cls.node = Node(KUBERNETES_SERVICE_HOST="127.0.0.1", KUBERNETES_SERVICE_PORT=str(PORT))
+        wait_for(lambda: api("GET", "/readyz"), 180)
+        rbac, rule = (
+            "/apis/rbac.authorization.k8s.io/v1",
+            {"apiGroups": [""], "resources": ["namespaces"], "verbs": ["get"]},
+        )
+        api("POST", f"{rbac}/clusterroles", metadata={"name": "namespaces"}, rules=[rule])
+        subjects = [{"kind": "ServiceAccount", "name": "reviewer", "namespace": "shop"}]
+        for role in ("system:auth-delegator", "namespaces"):
+            reference = {"kind": "ClusterRole", "name": role}
+            assert api(
+                "POST", f"{rbac}/clusterrolebindings", metadata={"name": role}, roleRef=reference, subjects=subjects
+            )
+        cls.reviewer = account("reviewer", audiences=())
+        POD.mkdir()
+        (POD / "token").write_text(cls.reviewer)
+        (POD / "ca.crt").write_text(CA.pem)
+
+    def setUp(self):
+        super().setUp()
+        self.configure(token_reviewer_jwt=self.reviewer + "\n")
+        methods = self.node.root.auth.kubernetes
+        methods.create_role("web", ["web*"], ["shop"], audience="keyward", policies=["app"], mount_point=self.mount)
+
+    def configure(self, **settings):
+        self.node.write(f"{self.at}/config", **{"kubernetes_host": HOST, "kubernetes_ca_cert": CA.pem} | settings)
+
+    def login(self, token):
+        return self.node.call("POST", f"{self.at}/login", {"role": "web", "jwt": token})
+
+    def denied(self, token, cause):
+        self.refused(self.login(token), cause, 403)
+
+    def test_token_review(self):
+        auth = self.node.client().auth.kubernetes.login("web", account(), mount_point=self.mount)["auth"]
+        self.assertTrue(self.reads(auth["client_token"]))
+        self.assertEqual(auth["metadata"]["service_account_namespace"], "shop")
+        self.denied(account("db"), 'the service account "db"')
+        self.denied(account(namespace="other"), 'the namespace "other"')
+        self.denied(account(audiences=["other"]), 'claim "aud"')
+        self.denied(changed(account(), Issuer().key), "does not accept the token")
+        deleted = account("web-old")
+        api("DELETE", "/api/v1/namespaces/shop/serviceaccounts/web-old")
+        wait_for(lambda: not self.login(deleted))
+        self.denied(deleted, "does not accept the token")
+
+    def test_local_validation(self):
+        token = account()
+        for settings in ({"token_reviewer_jwt": self.reviewer}, {"pem_keys": public_pem(KEY), "issuer": ISSUER}):
+            self.configure(local_validation=True, **settings)
+            self.assertTrue(self.reads(self.token(self.login(token))))
+            self.denied(changed(token, Issuer().key), "the signature")
+            self.denied(changed(token, iss="another"), 'claim "iss"')
+        self.denied(changed(token, exp=None), "never expires")
+        self.denied(changed(token, exp=1), "expired")
+
+    def test_an_api_server_that_hangs_stops_reviews_only(self):
+        token, reviewing = account(), self.at
+        self.setUp()
+        self.configure(local_validation=True)
+        self.token(self.login(token))
+        self.server.send_signal(signal.SIGSTOP)
+        self.addCleanup(self.server.send_signal, signal.SIGCONT)
+        waiting = ThreadPoolExecutor().submit(
+            self.node.call, "POST", f"{reviewing}/login", {"role": "web", "jwt": token}
+        )
+        self.assertTrue(self.reads(self.token(self.login(token))))
+        self.assertFalse(waiting.done())
+        self.refused(waiting.result(), "/tokenreviews: ", 403)
+
+    def test_namespace_selector(self):
+        for selector in ('{"matchLabels":{"team":"pay-eu"}}', "matchLabels:\r\n  team: pay-eu\r\n"):
+            self.node.write(f"{self.at}/role/web", bound_service_account_namespace_selector=selector)
+            self.token(self.login(account(namespace="pay-eu")))
+        self.denied(account(namespace="other"), "lacks the label team=pay-eu")
+        for selector in ('{"matchLabels":{}}', '{"matchLabels":{"a":"b"},"matchExpressions":[{}]}', "{"):
+            with self.invalid("matchLabels only"):
+                self.node.write(f"{self.at}/role/web", bound_service_account_namespace_selector=selector)
+
+    def test_the_reviewers_token_goes_to_its_own_cluster_only(self):
+        self.assertNotIn(self.reviewer, str(self.node.root.read(f"{self.at}/config")))
+        elsewhere, token = Issuer(), account()
+        self.configure(kubernetes_host=elsewhere.url)
+        self.denied(token, "answers 404")
+        self.assertEqual([request.headers["Authorization"] for request in elsewhere.requests], [f"Bearer {token}"])
+        self.configure(kubernetes_ca_cert="")
+        self.token(self.login(token))
+        self.configure(disable_local_ca_jwt=True)
+        self.denied(token, "system:auth-delegator")
+
+    def test_command_lines_with_a_token_that_reviews_itself(self):
+        self.configure(disable_local_ca_jwt=True)
+        self.node.write(f"{self.at}/role/web", bound_service_account_names="reviewer", audience="")
+        login = KEYWARD, "login", "-method=kubernetes", f"-path={self.mount}", "-token-only", "role=web"
+        self.assertTrue(self.reads(self.node.run(*login).strip()))
+        write = program("vault", "KEYWARD_VAULT"), "write", "-field=token", f"{self.at}/login", "role=web"
+        self.assertTrue(self.reads(self.node.run(*write, f"jwt=@{POD}/token")))
