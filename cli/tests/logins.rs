@@ -197,7 +197,7 @@ fn methods_are_managed_by_whatever_people_call_their_path() {
     let mounted = envelope(&json!({
         "people/": {"type": "userpass", "accessor": "auth_userpass_1", "description": "all of us", "uuid": "u",
             "config": {"default_lease_ttl": 3600, "max_lease_ttl": 0, "token_type": "batch"}},
-        "k8s/": {"type": "kubernetes", "config": {}},
+        "dir/": {"type": "ldap", "config": {}},
     }));
     let moving = |status: &str| envelope(&json!({"migration_info": {"status": status}}));
     let server = Responder::start()
@@ -231,7 +231,7 @@ fn methods_are_managed_by_whatever_people_call_their_path() {
     assert!(out(&["help", "approle"]).contains("keyward login -method=approle role_id=ID"));
     for (arguments, code, said) in [
         (&["disable", "auth/"][..], 1, "the path of the login method is empty"),
-        (&["help", "k8s"], 2, "keyward path-help auth/k8s"),
+        (&["help", "dir"], 2, "keyward path-help auth/dir"),
         (&["help", "nothing"], 2, "no login method `nothing`"),
     ] {
         let run = server.run(&[&["auth"], arguments].concat(), "").expect(code);

@@ -175,7 +175,13 @@ pub(super) async fn run(context: &Context<'_>, find_out: Reply<'_, Claim<'_>>) -
     });
     let earliest = tokio::time::sleep(REFUSED_MIN);
     match find_out.await {
-        Ok(claim) => issue(context, claim).await,
+        Ok(claim) => {
+            let issued = issue(context, claim).await;
+            if issued.as_ref().is_err_and(Refusal::is_denial) {
+                earliest.await;
+            }
+            issued
+        }
         Err(refusal) => {
             earliest.await;
             Err(refusal)
