@@ -15,6 +15,8 @@ mod only_version;
 
 pub mod outbound;
 
+pub mod s3;
+
 mod text;
 
 pub mod vault;

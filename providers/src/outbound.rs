@@ -70,6 +70,8 @@ pub struct Request {
 pub struct Response {
     /// Its status; never a redirect.
     pub status: StatusCode,
+    /// Its headers.
+    pub headers: HeaderMap,
     /// Its body. It may hold secrets.
     pub body: SecretBytes,
 }
@@ -243,7 +245,7 @@ impl Service {
             let next = location.and_then(|location| self.addresses.iter().position(|known| known.holds(location)));
             return next.map(Came::Elsewhere).ok_or(Outage::Elsewhere);
         }
-        Ok(Came::Answer(Response { status: answer.status, body: answer.body }))
+        Ok(Came::Answer(Response { status: answer.status, headers: answer.headers, body: answer.body }))
     }
 
     /// A connection to this address that nobody uses.
@@ -277,10 +279,11 @@ enum Came {
     Elsewhere(usize),
 }
 
-/// Without headers and body, which may hold secrets.
+/// Without query, headers and body, which may hold secrets.
 impl fmt::Debug for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Request").field("method", &self.method).field("path", &self.path).finish_non_exhaustive()
+        let path = self.path.split('?').next().unwrap_or_default();
+        f.debug_struct("Request").field("method", &self.method).field("path", &path).finish_non_exhaustive()
     }
 }
 

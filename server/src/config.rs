@@ -6,7 +6,10 @@ use std::path::{self, Path, PathBuf};
 use serde::{Deserialize, Deserializer, Serialize};
 use toml::de::DeTable;
 
+mod backup;
 mod settings;
+
+pub use self::backup::Backup;
 
 /// How long a node's certificate is good for, unless the configuration says otherwise.
 pub const LEAF_S: i64 = 86_400;
@@ -34,6 +37,8 @@ pub struct Config {
     pub seal: Seal,
     /// The audit trail.
     pub audit: Audit,
+    /// Scheduled backups.
+    pub backup: Backup,
     /// The life of versions.
     pub lifecycle: Lifecycle,
     /// Bounds.
@@ -228,6 +233,7 @@ impl Default for Config {
             listen: Listen::default(),
             seal: Seal::default(),
             audit: Audit::default(),
+            backup: Backup::default(),
             lifecycle: Lifecycle::default(),
             limits: Limits::default(),
             enforcement: Enforcement::default(),
@@ -380,6 +386,7 @@ impl Config {
         if !(1000..=1 << 20).contains(&self.limits.body_strings_max) {
             return wrong("limits.body_strings_max must be between 1000 and 1048576".into());
         }
+        self.backup.check(&self.data).map_err(ConfigError::Value)?;
         self.enforcement.check().map_err(ConfigError::Value)?;
         if let Some(folder) = &self.enforcement.file_mount_path {
             let inside = |path: &Path| path::absolute(path).ok().zip(path::absolute(folder).ok());
@@ -543,6 +550,11 @@ mod tests {
             ("[cluster]\nadvertise = \"::1:8201\"", "host:port"),
             ("[cluster]\nnode_name = \"a b\"", "node_name"),
             ("[audit]\nstream = \"\"", "audit.stream"),
+            ("[backup]\nkeep = 3", "backup.destination is missing"),
+            ("[backup]\ndestination = \"gs://bucket\"", "s3://bucket/prefix"),
+            ("[backup]\ndestination = \"s3://bucket/../other\"", "s3://bucket/prefix"),
+            ("[backup]\ndestination = \"keyward-data/backups\"", "inside the data folder"),
+            ("[backup]\ndestination = \"/b\"\ninterval_s = 0", "line 3: backup.interval_s"),
             ("[enforcement]\ngrant_ttl_default = 3601", "from 1 to 3600"),
             ("[enforcement]\ngrant_max_uses_default = 0", "from 1 to 10000"),
             ("[enforcement]\ntenant_allowed_mounts = [\"*\"]", "whole name"),

@@ -12,6 +12,8 @@ pub mod clock;
 
 pub mod config;
 
+pub mod destination;
+
 pub mod files;
 
 pub mod identity;

@@ -17,6 +17,7 @@ use keyward_policy::{Acl, Ask, Operation, Subject};
 use keyward_providers::yaml::Tree;
 use keyward_server::auth::jose::{Jwt, KeySet, Leeway};
 use keyward_server::core::request::Head;
+use keyward_server::destination::{Location, Name};
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 
@@ -40,6 +41,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "envelope", run: envelope, corpus: envelopes },
     Target { name: "backup", run: backup, corpus: backups },
     Target { name: "secret_uri", run: secret_uri, corpus: uris },
+    Target { name: "destination", run: destination, corpus: destination_texts },
     Target { name: "dpop", run: dpop, corpus: proofs },
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "rules", run: rules, corpus: rule_texts },
@@ -104,6 +106,22 @@ pub fn path(bytes: &[u8]) {
             params.names();
         }
     }
+}
+
+/// The destination of backups, a file name there, and a file with S3 credentials.
+pub fn destination(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    keyward_providers::s3::Credentials::parse(&text, "default").ok();
+    assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: a name leaves its folder");
+    if let Ok(location) = Location::try_from(text.into_owned()) {
+        assert_eq!(Location::try_from(location.to_string()), Ok(location));
+    }
+}
+
+fn destination_texts() -> Vec<Vec<u8>> {
+    let name = Name::new(Timestamp(0), Id([1; 16]), false).to_string();
+    let credentials = "[default]\naws_access_key_id = a\naws_secret_access_key = 'b'\n";
+    ["s3://bucket/a/b", "/var/backups", &name, credentials].map(Vec::from).into()
 }
 
 /// A JSON or form body, and the coercion of its fields.

@@ -292,7 +292,11 @@ mod tests {
     use super::*;
 
     fn answer(status: u16, body: &str) -> Response {
-        Response { status: StatusCode::from_u16(status).unwrap(), body: SecretBytes::new(body.as_bytes().to_vec()) }
+        Response {
+            status: StatusCode::from_u16(status).unwrap(),
+            headers: http::HeaderMap::new(),
+            body: SecretBytes::new(body.as_bytes().to_vec()),
+        }
     }
 
     const VERSION: &str = r#"{"created_time":"2026-11-25T10:00:00Z","custom_metadata":null,"deletion_time":"","destroyed":false,"version":3}"#;

@@ -21,6 +21,14 @@ const SETTINGS: &[(&str, &str)] = &[
     ("seal.peer_unseal", YES_OR_NO),
     ("audit.durability", "\"fsync\" or \"kernel\""),
     ("audit.segment_bytes", "a number of bytes, like 67108864"),
+    ("backup.destination", "a folder, like \"/var/backups/keyward\", or \"s3://bucket/prefix\""),
+    ("backup.interval_s", "a number of seconds, like 3600"),
+    ("backup.keep", "a number of backups, like 48; 0 keeps all"),
+    ("backup.keep_daily", "a number of days, like 30"),
+    ("backup.s3_endpoint", "a URL, like \"https://s3.example:9000\""),
+    ("backup.s3_region", "a region, like \"eu-central-1\""),
+    ("backup.s3_credentials_file", "a file, like \"/etc/keyward/s3-credentials\""),
+    ("backup.s3_ca_file", "a PEM file, like \"/etc/keyward/s3-ca.pem\""),
     ("lifecycle.retention_min_s", "a number of seconds, like 604800"),
     ("limits.body_bytes_max", "a number of bytes, like 33554432"),
     ("limits.header_bytes_max", "a number of bytes, like 65536"),
@@ -191,6 +199,9 @@ mod tests {
         config.seal.key_file = Some("k".into());
         config.enforcement.tenant_allowed_mounts = Some(vec!["secret".into()]);
         (config.enforcement.yaml_vault_path, config.enforcement.file_mount_path) = (Some("y".into()), Some("f".into()));
+        config.backup.destination = "/b".to_owned().try_into().ok();
+        (config.backup.s3_endpoint, config.backup.s3_region) = (Some("e".into()), Some("r".into()));
+        (config.backup.s3_credentials_file, config.backup.s3_ca_file) = (Some("c".into()), Some("c".into()));
         config.cluster.node_name = Some("n".into());
         config.cluster.listen = Some(config.listen.address);
         (config.cluster.advertise, config.cluster.api_address) = (Some("a".into()), Some("a".into()));

@@ -47,6 +47,8 @@ pub mod job;
 
 pub mod keyring;
 
+pub mod backup_status;
+
 pub mod listing;
 
 pub mod quotas;

@@ -3,6 +3,8 @@
 //! They are looked at and written down when somebody asks. Labels are names of nodes and words of ours: nothing that a
 //! caller can invent, and no path. Every node tells of itself; only the leader knows how far the others are.
 
+mod backups;
+
 mod json;
 
 mod plain;
@@ -98,6 +100,7 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     page.members(worker, &status);
     page.traffic(app);
     page.limits(app);
+    page.backups(worker);
     page.proofs(app);
     page.grants(app);
     page.decisions(worker);

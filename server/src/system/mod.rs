@@ -40,6 +40,8 @@ mod seal_keys;
 
 pub mod status;
 
+pub mod backup_status;
+
 pub mod tools;
 
 pub mod wrapping;
@@ -65,6 +67,7 @@ pub static ENGINE: Engine = Engine {
         generate_root::ENDPOINTS,
         rekey::ENDPOINTS,
         metrics::ENDPOINTS,
+        backup_status::ENDPOINTS,
         cluster::ENDPOINTS,
         keyring::ENDPOINTS,
         cluster::raft::ENDPOINTS,
