@@ -12,7 +12,7 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use crate::bench;
 use crate::command::{
     alias, audit, auth, authz, completion, doctor, generic, grant, kv, lease, login, migrate, operator, path_help,
-    policy, print, secrets, server, status, token, watch,
+    policy, print, run, secrets, server, status, token, watch,
 };
 use crate::output::Format;
 
@@ -133,6 +133,8 @@ pub(crate) enum Command {
     Grant(grant::Command),
     /// Changes of secrets as they happen
     Watch(watch::Arguments),
+    /// Start a program with secrets in its environment or in files
+    Run(run::Arguments),
     /// Who may use a secret and why, and the rules that say so
     #[command(subcommand)]
     Authz(authz::Command),
@@ -171,7 +173,7 @@ pub(crate) enum Command {
 }
 
 /// The last words of commands that only read, and of the one that tries a token.
-const READS: [&str; 20] = [
+const READS: [&str; 21] = [
     "capabilities",
     "check",
     "doctor",
@@ -187,6 +189,7 @@ const READS: [&str; 20] = [
     "members",
     "path-help",
     "read",
+    "run",
     "show",
     "status",
     "verify",

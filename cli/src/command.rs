@@ -52,6 +52,8 @@ pub(crate) mod server;
 
 pub(crate) mod watch;
 
+pub(crate) mod run;
+
 pub(crate) use session::Session;
 
 use crate::args::Command;
@@ -79,6 +81,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Policy(command) => policy::run(session, &command),
         Command::Grant(command) => grant::run(session, &command),
         Command::Watch(arguments) => watch::run(session, &arguments),
+        Command::Run(arguments) => run::run(session, &arguments),
         Command::Authz(command) => authz::run(session, &command),
         Command::Auth(command) => auth::run(session, command),
         Command::Lease(command) => lease::run(session, &command),

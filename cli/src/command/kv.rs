@@ -1,6 +1,6 @@
 //! `kv`: secrets by mount and path, whichever version of the engine the mount has.
 
-mod place;
+pub(super) mod place;
 
 mod value;
 

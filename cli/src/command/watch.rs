@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::output::{Format, cell, printable};
 
 /// The server says something every 15 seconds. Without a word for that long the connection is dead.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// Pause before a server that is not there is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Lines that are read ahead.
@@ -86,7 +86,7 @@ fn open(client: &Client, query: &[(&str, &str)], last: Option<&str>) -> Result<i
 }
 
 /// Whether it may be better in a moment.
-fn is_for_now(error: &CliError) -> bool {
+pub(super) fn is_for_now(error: &CliError) -> bool {
     match error {
         CliError::Unreachable(_) => true,
         CliError::Refused(refusal) => matches!(refusal.status, 429 | 500..),
@@ -95,7 +95,7 @@ fn is_for_now(error: &CliError) -> bool {
 }
 
 /// The lines of a stream, without their ends, until it ends.
-fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
+pub(super) fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
     let (sender, receiver) = sync_channel(LINES_MAX);
     std::thread::spawn(move || {
         let lines = BufReader::new(stream).lines().map_while(Result::ok);

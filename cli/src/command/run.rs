@@ -1,0 +1,135 @@
+//! `run`: starts a program with secrets in its environment or in files.
+//!
+//! Reading order: `mapping` (which secrets), `values` (reads them), `files`, `changes` (notices new versions), `supervisor`.
+
+mod changes;
+mod files;
+mod mapping;
+mod supervisor;
+mod values;
+
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use clap::Args;
+use rustix::process::Signal;
+
+use self::mapping::Mapping;
+use self::values::Values;
+use super::Session;
+use crate::error::CliError;
+use crate::input;
+
+/// The mapping file that is read if no mapping is given.
+const DEFAULT_FILE: &str = "keyward.env";
+/// The token may open more than the mapped secrets, so the program does not inherit it.
+const TOKEN_VARIABLES: [&str; 3] = ["KEYWARD_TOKEN", "BAO_TOKEN", "VAULT_TOKEN"];
+
+/// The program and its secrets.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Mappings:\n  DB_PASSWORD=secret/app/db#password    one key of a secret\n  DB_*=secret/app/db                    all its keys, in capitals: DB_USER, DB_PASSWORD\n  TLS_KEY=file:secret/app/tls#key       the path of a file in memory that holds the value\n\nExamples:\n  keyward run -env 'DB_PASSWORD=secret/app/db#password' -- ./server\n  keyward run -env-file=prod.env -watch -- ./server"
+)]
+pub(crate) struct Arguments {
+    /// One mapping; may be given more than once, and overrides files
+    #[arg(long, value_name = "NAME=SECRET#KEY")]
+    env: Vec<String>,
+    /// A file with one mapping per line; may be given more than once [default: keyward.env, without -env]
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<String>,
+    /// Restart the program when a value changes
+    #[arg(long)]
+    watch: bool,
+    /// Send HUP, USR1 or USR2 instead of a restart when only files change
+    #[arg(long, value_name = "SIGNAL", requires = "watch", value_parser = signal)]
+    signal: Option<Signal>,
+    /// How long the program may take to stop for a restart before it is killed
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    kill_after: Duration,
+    /// Leave KEYWARD_TOKEN, BAO_TOKEN and VAULT_TOKEN in the program's environment
+    #[arg(long)]
+    keep_token: bool,
+    /// The program and its arguments
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+/// Reads all secrets, then runs the program until it ends.
+///
+/// # Errors
+/// A mapping or a secret cannot be read, and the program is not started; or the program's own exit code.
+pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
+    let mappings = arguments.mappings()?;
+    let has_files = mappings.iter().any(|mapping| mapping.in_file);
+    if arguments.signal.is_some() && !has_files {
+        return Err(CliError::Usage(
+            "-signal needs a `file:` mapping: the environment of a running program cannot be changed".into(),
+        ));
+    }
+    let client = session.client()?.plain();
+    let values = Values::read(&client, &mappings)?;
+    if !arguments.watch && !has_files {
+        // Nothing is left to do for this process, so the program replaces it.
+        return Err(arguments.not_started(session, &arguments.program(&values).exec()));
+    }
+    let (sender, events) = mpsc::sync_channel(supervisor::EVENTS_MAX);
+    supervisor::catch_signals(sender.clone())
+        .map_err(|error| CliError::Local(format!("cannot handle signals: {error}")))?;
+    if arguments.watch {
+        changes::watch(client, mappings, sender);
+    }
+    supervisor::run(session, arguments, values, &events)
+}
+
+impl Arguments {
+    fn mappings(&self) -> Result<Vec<Mapping>, CliError> {
+        let use_default = self.env.is_empty() && self.env_file.is_empty() && Path::new(DEFAULT_FILE).exists();
+        let mut mappings = Vec::new();
+        for file in self.env_file.iter().map(String::as_str).chain(use_default.then_some(DEFAULT_FILE)) {
+            let parsed = Mapping::parse_file(&input::document(file)?);
+            mappings.extend(parsed.map_err(|why| CliError::Usage(format!("`{file}`, {why}")))?);
+        }
+        for text in &self.env {
+            mappings.push(Mapping::parse(text).map_err(|why| CliError::Usage(format!("-env: {why}")))?);
+        }
+        if mappings.is_empty() {
+            return Err(CliError::Usage(format!(
+                "no secret is named: give -env 'NAME=mount/path#key', or write such lines into `{DEFAULT_FILE}`"
+            )));
+        }
+        Ok(mapping::without_overridden(mappings))
+    }
+
+    fn program(&self, values: &Values) -> Command {
+        let mut program = Command::new(&self.command[0]);
+        for name in TOKEN_VARIABLES.iter().filter(|_| !self.keep_token) {
+            program.env_remove(name);
+        }
+        program.args(&self.command[1..]).envs(values.variables.iter().map(|(name, value)| (name, value.as_str())));
+        program
+    }
+
+    /// Reports a program that does not start, with the exit codes of a shell.
+    fn not_started(&self, session: &mut Session, error: &io::Error) -> CliError {
+        session.output.hint(CliError::file(Path::new(&self.command[0]), "cannot start", error).explain().trim_end());
+        CliError::Quiet(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 })
+    }
+}
+
+fn signal(name: &str) -> Result<Signal, &'static str> {
+    match name.to_ascii_uppercase().trim_start_matches("SIG") {
+        "HUP" => Ok(Signal::HUP),
+        "USR1" => Ok(Signal::USR1),
+        "USR2" => Ok(Signal::USR2),
+        _ => Err("expected HUP, USR1 or USR2"),
+    }
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let nanos = keyward_wire::duration::parse(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
+    nanos.map(Duration::from_nanos).ok_or("expected a time like `30s` or `5m`")
+}

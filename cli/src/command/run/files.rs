@@ -1,0 +1,41 @@
+//! Secrets as anonymous files in memory. They are in no folder, and vanish with this process however it ends.
+//!
+//! The program opens them as `/proc/<pid>/fd/<n>` of this process. Unlike an inherited descriptor, that path also works in
+//! subprocesses, and the file behind it can be replaced atomically.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+
+use rustix::fs::{MemfdFlags, Mode, SealFlags, fchmod, fcntl_add_seals, memfd_create};
+use rustix::io::{DupFlags, dup3};
+
+use super::values::ByName;
+
+/// Open files by the name of their variable.
+#[derive(Default)]
+pub(super) struct Files(BTreeMap<String, OwnedFd>);
+
+impl Files {
+    /// Replaces the contents. A name keeps its path, and a reader sees the old or the new value whole.
+    pub(super) fn set(&mut self, contents: &ByName) -> io::Result<()> {
+        self.0.retain(|name, _| contents.contains_key(name));
+        for (name, content) in contents {
+            let mut file = File::from(memfd_create("keyward", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
+            fchmod(&file, Mode::RUSR)?;
+            file.write_all(content.as_bytes())?;
+            fcntl_add_seals(&file, SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL)?;
+            match self.0.get_mut(name) {
+                Some(old) => dup3(&file, old, DupFlags::CLOEXEC)?,
+                None => drop(self.0.insert(name.clone(), file.into())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Each variable with the path of its file.
+    pub(super) fn paths(&self) -> impl Iterator<Item = (&String, String)> {
+        self.0.iter().map(|(name, file)| (name, format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())))
+    }
+}
