@@ -54,7 +54,7 @@ impl Destination {
     /// # Errors
     /// The destination cannot be listed.
     pub fn backups(&self) -> io::Result<Vec<(Name, u64)>> {
-        let files = self.files(name::PREFIX)?;
+        let files = self.files()?;
         let mut backups: Vec<_> = files.iter().filter_map(|(file, bytes)| Some((Name::parse(file)?, *bytes))).collect();
         backups.sort_by_key(|(name, _)| name.time);
         Ok(backups)
@@ -64,11 +64,7 @@ impl Destination {
     ///
     /// # Errors
     /// That of `write`, or of the destination. No incomplete file has this name afterwards.
-    pub fn put<T, E: From<io::Error>>(
-        &self,
-        file: &str,
-        write: impl FnOnce(&mut dyn Write) -> Result<T, E>,
-    ) -> Result<T, E> {
+    pub fn put<T>(&self, file: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
         match self {
             Self::Folder(folder) => put_file(folder, file, write),
             Self::S3(bucket, prefix) => {
@@ -76,24 +72,6 @@ impl Destination {
                 let written = write(&mut upload)?;
                 upload.finish()?;
                 Ok(written)
-            }
-        }
-    }
-
-    /// Opens `file` for reading. An object of a bucket is first downloaded into the file that `spool` makes.
-    ///
-    /// # Errors
-    /// It does not exist, or cannot be read or downloaded.
-    pub fn get(&self, file: &str, spool: impl FnOnce() -> io::Result<File>) -> io::Result<File> {
-        match self {
-            Self::Folder(folder) => File::open(folder.join(file)),
-            Self::S3(bucket, prefix) => {
-                let found = self.files(file)?.into_iter().find(|(name, _)| name == file);
-                let (_, bytes) = found.ok_or_else(|| io::Error::other("the bucket has no such object"))?;
-                let mut copy = spool()?;
-                bucket.download(&format!("{prefix}{file}"), bytes, &mut copy)?;
-                io::Seek::rewind(&mut copy)?;
-                Ok(copy)
             }
         }
     }
@@ -118,7 +96,7 @@ impl Destination {
     /// The folder cannot be listed or changed.
     pub fn remove_partial(&self, cluster: Id) -> io::Result<()> {
         if let Self::Folder(_) = self {
-            for (file, _) in self.files(name::PREFIX)? {
+            for (file, _) in self.files()? {
                 if file.strip_suffix(PARTIAL).and_then(Name::parse).is_some_and(|name| name.is_scheduled_by(cluster)) {
                     self.remove(&file)?;
                 }
@@ -127,29 +105,25 @@ impl Destination {
         Ok(())
     }
 
-    /// Name and size of the files whose names begin with `start`.
-    fn files(&self, start: &str) -> io::Result<Vec<(String, u64)>> {
+    /// Name and size of the files whose names begin like those of backups.
+    fn files(&self) -> io::Result<Vec<(String, u64)>> {
         match self {
             Self::Folder(folder) => {
                 let file = |entry: fs::DirEntry| {
-                    let name = entry.file_name().into_string().ok().filter(|name| name.starts_with(start))?;
+                    let name = entry.file_name().into_string().ok().filter(|name| name.starts_with(name::PREFIX))?;
                     Some((name, entry.metadata().ok().filter(fs::Metadata::is_file)?.len()))
                 };
                 fs::read_dir(folder)?.filter_map(|entry| entry.map(file).transpose()).collect()
             }
             Self::S3(bucket, prefix) => {
-                let objects = bucket.list(&format!("{prefix}{start}"))?.into_iter();
+                let objects = bucket.list(&format!("{prefix}{}", name::PREFIX))?.into_iter();
                 Ok(objects.filter_map(|(key, bytes)| Some((key.strip_prefix(prefix)?.to_owned(), bytes))).collect())
             }
         }
     }
 }
 
-fn put_file<T, E: From<io::Error>>(
-    folder: &Path,
-    name: &str,
-    write: impl FnOnce(&mut dyn Write) -> Result<T, E>,
-) -> Result<T, E> {
+fn put_file<T>(folder: &Path, name: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
     let partial = folder.join(format!("{name}{PARTIAL}"));
     let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, Synced(file));

@@ -3,6 +3,7 @@
 
 use crate::auth::{approle, cert, jwt, kubernetes, token, userpass};
 use crate::cluster::{heads, key_files};
+use crate::core::backup_status;
 use crate::core::registry::Registry;
 use crate::engines::{cubbyhole, folder, identity, kv1, kv2, store};
 use crate::faces::{api, bulk, events, grants, native, policies};
@@ -36,7 +37,7 @@ pub static REGISTRY: Registry = Registry {
     routers: &[&api::ROUTER],
     jobs: jobs::JOBS,
     works: &[&system::mounts::closing::WORK],
-    calls: &[heads::GIVE, key_files::ENROL],
+    calls: &[heads::GIVE, key_files::ENROL, backup_status::NOTE],
 };
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub mod client;
 
 pub mod hashicorp;
 
+pub mod minio;
+
 pub mod network;
 
 pub mod cluster;

@@ -1,5 +1,5 @@
-//! The numbers of the nodes, as a real Prometheus has them: with the configuration, the rules and the table that
-//! `docs/operate/monitor.md` shows.
+//! The numbers of the nodes, as a real Prometheus has them: with the configuration and the table that
+//! `docs/operate/monitor.md` shows, and with the alert rules and the dashboard of `deploy/`.
 
 #![expect(clippy::unwrap_used, clippy::panic, clippy::print_stderr, reason = "a test that cannot go on fails")]
 
@@ -53,6 +53,57 @@ fn prometheus_scrapes_a_cluster() {
     let before = prometheus.value(taken).unwrap();
     cluster.client(follower).put("secret/data/a", &json!({"data": {"x": 2}})).expect(200);
     prometheus.wait(&format!("{taken} > bool {before}"), 1.0);
+
+    prometheus.wait("count(ALERTS{alertname=~\"Keyward(Backup|Rehearsal)Old\"})", 2.0);
+    back_up_and_rehearse(&cluster);
+    // The disk is that of the machine.
+    prometheus.wait("absent(ALERTS{alertname!~\"KeywardDisk(Low|Slow)\"})", 1.0);
+    for query in rules().lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
+        prometheus.wait(&format!("group({query}) or vector(1)"), 1.0);
+        // A rule with a misspelt metric or label would be silent for ever.
+        let words = query.split([' ', '(', ')', '[']);
+        for selector in words.filter(|word| word.starts_with("keyward_") || word.starts_with("up")) {
+            // These nodes speak plain HTTP, and have no certificate for the API.
+            prometheus.wait(&format!("group({})", selector.replace("of=\"api\"", "of=\"node\"")), 1.0);
+        }
+    }
+    let dashboard: Value = suite::read(suite::root().join("deploy/grafana/dashboard.json")).parse().unwrap();
+    for panel in dashboard["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row") {
+        for target in panel["targets"].as_array().unwrap() {
+            let query = target["expr"].as_str().unwrap().replace("$job", "keyward").replace("$__rate_interval", "1m");
+            prometheus.wait(&format!("group({query})"), 1.0);
+        }
+    }
+}
+
+#[test]
+fn every_alert_has_a_test_a_line_in_the_manual_and_a_runbook() {
+    let tests = suite::read(suite::root().join("deploy/prometheus/alerts.test.yml"));
+    for rule in rules().split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap();
+        assert!(
+            tests.contains(&format!("- alertname: {name}\n")) && page().contains(&format!("| [{name}](")),
+            "{name}"
+        );
+        let runbook = rule.split_once("runbook: ").unwrap().1.trim();
+        let (file, anchor) = runbook.split_once('#').unwrap_or((runbook, ""));
+        let text = suite::read(suite::root().join(file)).to_lowercase().replace(' ', "-");
+        assert!(text.contains(&format!("#-{anchor}")), "{name}: {runbook}");
+    }
+}
+
+fn rules() -> String {
+    suite::read(suite::root().join("deploy/prometheus/alerts.yml"))
+}
+
+fn back_up_and_rehearse(cluster: &Cluster) {
+    let key_file = format!("-key-file={}", cluster.nodes[0].data.join("seal/key").display());
+    for arguments in [&["backup"][..], &["rehearse", &key_file]] {
+        let mut command = Command::new(keyward_tests::server::binary());
+        command.env("KEYWARD_ADDR", &cluster.nodes[0].address).env("KEYWARD_TOKEN", &cluster.root);
+        let output = command.arg("operator").args(arguments).arg(cluster.folder()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
 }
 
 /// A token that may read the numbers and nothing else.
@@ -142,11 +193,12 @@ impl Prometheus {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str| folder.path().join(name);
         std::fs::write(file("token"), token).unwrap();
-        std::fs::write(file("rules.yml"), yaml("groups:")).unwrap();
-        check("rules", &file("rules.yml"));
+        std::fs::write(file("rules.yml"), rules()).unwrap();
+        promtool(["check", "rules"], &file("rules.yml"));
+        promtool(["test", "rules"], &suite::root().join("deploy/prometheus/alerts.test.yml"));
         std::fs::write(file("prometheus.yml"), Self::configuration(cluster, &file("token"), &file("rules.yml")))
             .unwrap();
-        check("config", &file("prometheus.yml"));
+        promtool(["check", "config"], &file("prometheus.yml"));
         let host = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 64, 0, 1)) + std::process::id() % (1 << 20));
         let address = format!("{host}:9090");
         let log = std::fs::File::create(file("log")).unwrap();
@@ -220,8 +272,8 @@ fn check_metrics(text: &str) {
 
 /// Whether Prometheus takes a file.
 #[track_caller]
-fn check(what: &str, file: &Path) {
-    let output = Command::new("promtool").args(["check", what]).arg(file).output().unwrap();
+fn promtool(what: [&str; 2], file: &Path) {
+    let output = Command::new("promtool").args(what).arg(file).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "promtool check {what}: {said}\n{}", suite::read(file));
+    assert!(output.status.success(), "promtool {what:?}: {said}\n{}", suite::read(file));
 }

@@ -22,6 +22,10 @@ pub(crate) mod backup;
 
 pub(crate) mod restore;
 
+mod rehearse;
+
+mod destination;
+
 use clap::Subcommand;
 use serde_json::{Value, json};
 
@@ -72,6 +76,8 @@ pub(crate) enum Command {
     Backup(backup::Backup),
     /// Restore a backup into a node that is not initialised, or with -path one secret or folder into the running cluster
     Restore(restore::Restore),
+    /// Restore the newest backup into a temporary folder, verify it, and record the result
+    Rehearse(rehearse::Rehearse),
     /// End the pause after a restore: the cluster calls other systems again
     Resume,
 }
@@ -100,6 +106,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Formats(arguments) => formats::run(session, arguments),
         Command::Recover(arguments) => recover::run(session, arguments),
         Command::Backup(arguments) => backup::run(session, arguments),
+        Command::Rehearse(arguments) => rehearse::run(session, arguments),
         Command::Restore(arguments) => restore::run(session, arguments),
         Command::Resume => restore::resume(session),
     }

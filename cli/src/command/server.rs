@@ -244,7 +244,7 @@ fn settle(arguments: Arguments) -> Result<Config, CliError> {
     Ok(config)
 }
 
-fn read_config(path: &Path) -> Result<Config, CliError> {
+pub(crate) fn read_config(path: &Path) -> Result<Config, CliError> {
     let wrong = |why: String| CliError::Server(format!("{}: {why}", path.display()));
     let text = files::read_text(path).map_err(|error| wrong(error.to_string()))?;
     Config::parse(&text).map_err(|error| wrong(error.to_string()))

@@ -1,5 +1,7 @@
 //! `status`: one look at the seal, and at the members where there are several. Exit code 0 unsealed, 2 sealed, 1 no answer.
 
+mod backups;
+
 use serde_json::{Value, json};
 
 use super::Session;
@@ -88,13 +90,16 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     if let Some(can_be_lost) = leader["can_be_lost"].as_u64().filter(|_| voters > 1) {
         row("Can Be Lost", &json!(format!("{can_be_lost} of {voters} nodes")));
     }
+    for (label, text) in backups::rows(&leader["backups"]) {
+        row(label, &json!(text));
+    }
     if let (Some(document), Some(leader)) = (document.as_object_mut(), leader.as_object()) {
         document.extend(leader.iter().map(|(name, value)| (name.clone(), value.clone())));
     }
     session.output.rows(&document, &["Key", "Value"], &rows)
 }
 
-/// Who leads, and the members. Best effort: the status is worth showing without it.
+/// Who leads, the members, and the backups. Best effort: the status is worth showing without it.
 fn leader(client: &Client) -> Value {
     let mut leader = client.get("sys/leader", &[]).ok().flatten().map_or(Value::Null, |answer| answer.body);
     // Only for who may see them: a refusal is no reason to show nothing.
@@ -102,6 +107,11 @@ fn leader(client: &Client) -> Value {
         && let (Some(leader), Ok(Some(answer))) = (leader.as_object_mut(), client.get("sys/cluster/members", &[]))
     {
         leader.extend(answer.body["data"].as_object().cloned().unwrap_or_default());
+    }
+    if client.target().token.is_some()
+        && let (Some(leader), Ok(Some(mut answer))) = (leader.as_object_mut(), client.get("sys/backups/status", &[]))
+    {
+        leader.extend(answer.body.get_mut("data").map(|data| ("backups".to_owned(), data.take())));
     }
     leader
 }

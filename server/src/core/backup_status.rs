@@ -2,6 +2,7 @@
 //! the schedule. Older releases ignore the row, so it needs no format: a backup before an upgrade leaves the way back open.
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Table, Timestamp};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config;
 use crate::core::app::{App, Worker};
+use crate::core::node_call::{self, NodeCall, Told};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
 
@@ -72,6 +74,42 @@ pub struct Rehearsal {
     pub seconds: f64,
     /// Why it failed, if it did.
     pub error: Option<String>,
+}
+
+/// A follower tells the leader of a backup that it sent to a client.
+pub const NOTE: NodeCall = NodeCall {
+    path: "/node/backup-taken",
+    answer: |worker, _, body| {
+        Box::pin(async move {
+            let Ok(taken) = serde_json::from_slice::<Taken>(&body) else { return Told::status(400) };
+            Told::status(if taken.write(worker).await { 204 } else { 503 })
+        })
+    },
+};
+
+impl Taken {
+    /// A backup that began at `time`.
+    pub fn new(time: Timestamp, bytes: u64, took: Duration, location: Option<String>) -> Self {
+        Self { time, bytes, seconds: took.as_millis() as f64 / 1000.0, location }
+    }
+
+    /// Notes this as the last manual backup. A failure is only logged: backups must work while nothing can be written.
+    pub async fn note_manual(self, worker: &Worker) {
+        let leadership = *worker.app.barrier.node().leadership().borrow();
+        let noted = match (leadership.leader, serde_json::to_vec(&self)) {
+            (Some(leader), Ok(body)) if !leadership.leads => {
+                node_call::ask(worker, leader, &NOTE, body.into()).await.is_some_and(|told| told.status == 204)
+            }
+            _ => self.write(worker).await,
+        };
+        if !noted {
+            tracing::warn!("a backup was sent, but could not be noted for status and metrics");
+        }
+    }
+
+    async fn write(&self, worker: &Worker) -> bool {
+        BackupStatus::update(worker, |status| status.manual = Some(self.clone())).await.is_ok()
+    }
 }
 
 impl BackupStatus {

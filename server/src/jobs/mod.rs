@@ -3,6 +3,8 @@
 
 mod audit;
 
+mod backup;
+
 mod certificate;
 
 pub mod members;
@@ -90,6 +92,7 @@ pub const JOBS: &[Job] = &[
         },
     },
     Job { name: "rewrap", run: |worker, stop| Box::pin(rewrap::run(worker, stop)) },
+    Job { name: "backup", run: |worker, stop| Box::pin(backup::run(worker, stop)) },
     Job { name: "works", run: |worker, stop| Box::pin(works::run(worker, stop)) },
     Job { name: "migrations", run: |worker, stop| Box::pin(migration::run(worker, stop)) },
     Job {

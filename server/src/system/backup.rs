@@ -1,12 +1,17 @@
 //! `GET sys/storage/raft/snapshot`: a backup, at the route that Vault's clients know.
 
+use std::time::Instant;
+
 use futures_util::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use keyward_wire::answer::{Answer, BoxError, Form};
+use tokio::sync::oneshot;
 
 use crate::backup::MEDIA_TYPE;
-use crate::core::backup::{self, Download};
+use crate::core::app::Worker;
+use crate::core::backup;
+use crate::core::backup_status::Taken;
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Told};
 use crate::core::refusal::Refusal;
@@ -25,8 +30,25 @@ fn download(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     if context.request.wrap_ttl.is_some() {
         return Err(Refusal::malformed("a backup cannot be wrapped"));
     }
-    let parts = stream::try_unfold(backup::stream(&context.worker.app)?, |mut download: Download| async move {
-        Ok::<_, BoxError>(download.next().await?.map(|part| (Frame::data(part), download)))
+    let start = (backup::stream(&context.worker.app)?, note_when_sent(context.worker));
+    let parts = stream::try_unfold(start, |(mut download, sent)| async move {
+        if let Some(part) = download.next().await? {
+            return Ok::<_, BoxError>(Some((Frame::data(part), (download, sent))));
+        }
+        sent.send(download.summary().map_or(0, |summary| summary.bytes)).ok();
+        Ok(None)
     });
     Ok(Answer::new(200, Form::Stream(MEDIA_TYPE, Box::pin(StreamBody::new(parts)))))
+}
+
+/// Notes a manual backup once its size is sent to the channel. The response does not wait for that.
+fn note_when_sent(worker: &Worker) -> oneshot::Sender<u64> {
+    let (sender, receiver) = oneshot::channel();
+    let (time, began, worker) = (worker.app.barrier.now(), Instant::now(), worker.handle());
+    drop(tokio::task::spawn_local(async move {
+        if let (Ok(bytes), Some(worker)) = (receiver.await, worker) {
+            Taken::new(time, bytes, began.elapsed(), None).note_manual(&worker).await;
+        }
+    }));
+    sender
 }

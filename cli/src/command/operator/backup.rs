@@ -11,6 +11,7 @@ use clap::Args;
 use keyward_server::backup::{self, BackupError, Summary, Totals};
 use serde_json::{Value, json};
 
+use super::destination::Settings;
 use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
@@ -24,8 +25,10 @@ const FLUSH_BYTES: usize = 2 << 20;
 /// Where the backup goes.
 #[derive(Args, Debug)]
 pub(crate) struct Backup {
-    /// The file to write, or `-` for standard output. An existing file is replaced once the backup is complete
+    /// A file, a folder, s3://bucket/prefix, or `-` for standard output. An existing file is replaced once the backup is complete
     destination: String,
+    #[command(flatten)]
+    settings: Settings,
 }
 
 /// A backup to look at.
@@ -50,8 +53,8 @@ pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliEr
         }
         return download(&client, &mut io::stdout().lock()).map(drop);
     }
-    let summary = save(&client, Path::new(&arguments.destination))?;
-    show(session, &arguments.destination, &summary)?;
+    let (name, summary) = arguments.settings.store(&client, &arguments.destination)?;
+    show(session, &name, &summary)?;
     session.output.say(&format!("\nbacked up in {:.1} s", began.elapsed().as_secs_f64()))
 }
 

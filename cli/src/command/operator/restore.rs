@@ -11,6 +11,7 @@ use keyward_server::backup::Summary;
 use serde_json::{Value, json};
 
 use super::backup::{self, SNAPSHOT, keys};
+use super::destination::Settings;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::output::{Format, cell};
@@ -22,7 +23,7 @@ pub(crate) const PAUSED: &str = "The cluster is paused: it serves its own data, 
 /// What to restore, and with which key.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// The backup
+    /// The backup; or a folder or s3://bucket/prefix, for its newest backup
     file: String,
     /// A key file of the cluster that made the backup, or a file with its passphrase or with one share a line [default: the
     /// node's own key file if it fits; else shares or the passphrase are asked for, or read from standard input]
@@ -40,6 +41,8 @@ pub(crate) struct Restore {
     /// Check and show what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    settings: Settings,
 }
 
 /// A restore as `vault` does it.
@@ -57,8 +60,10 @@ pub(crate) struct Replace {
 /// # Errors
 /// The backup is not sound, no key opens it, or the server refuses.
 pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliError> {
-    let (file, began) = (Path::new(&arguments.file), Instant::now());
-    let summary = introduce(session, &arguments.file, file)?;
+    let began = Instant::now();
+    let fetched = arguments.settings.fetch(&session.client_with(None)?.plain(), &arguments.file)?;
+    let file = fetched.path.as_path();
+    let summary = introduce(session, &fetched.name, file)?;
     if let Some(path) = &arguments.path {
         return secrets::run(session, arguments, file, &summary.manifest, path);
     }
@@ -71,7 +76,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
         Some(key_file) => (keys::ask(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display())),
     };
     session.output.say(&source)?;
-    let mut document = backup::document(&arguments.file, &summary);
+    let mut document = backup::document(&fetched.name, &summary);
     if arguments.dry_run {
         return conclude(session, &document, "The node would take it. Nothing was changed.");
     }

@@ -1,0 +1,165 @@
+//! Folders and S3 buckets on the command line: as destinations of `backup`, and as sources of `restore` and `rehearse`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use keyward_model::{Id, Timestamp};
+use keyward_server::backup::Summary;
+use keyward_server::clock::SystemClock;
+use keyward_server::config::Config;
+use keyward_server::destination::{Destination, EXTENSION, Location, Name};
+use tempfile::TempDir;
+
+use super::backup;
+use crate::client::Client;
+use crate::command::server::read_config;
+use crate::error::CliError;
+
+/// What temporary files leave free: a server may be using the same disk.
+const MARGIN_BYTES: u64 = 256 << 20;
+
+/// How S3 is reached.
+#[derive(Args, Debug)]
+pub(crate) struct Settings {
+    /// A server's configuration, for the S3 settings of its [backup] section [default: AWS_ENDPOINT_URL, AWS_REGION,
+    /// AWS_ACCESS_KEY_ID and AWS's other variables]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+/// A backup that can be read on this machine.
+pub(crate) struct Fetched {
+    /// Its path or URL, for people.
+    pub(crate) name: String,
+    /// The file, or a temporary copy of the object.
+    pub(crate) path: PathBuf,
+    _download: Option<TempDir>,
+}
+
+impl Settings {
+    /// The configuration that was named.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub(crate) fn config(&self) -> Result<Option<Config>, CliError> {
+        self.config.as_deref().map(read_config).transpose()
+    }
+
+    /// Stores a new backup in a file, a folder or a bucket, and returns its path or URL.
+    ///
+    /// # Errors
+    /// The server refuses, or the destination fails.
+    pub(crate) fn store(&self, client: &Client, target: &str) -> Result<(String, Summary), CliError> {
+        let Some((location, file)) = parse(target)? else {
+            return Ok((target.to_owned(), backup::save(client, Path::new(target))?));
+        };
+        let destination = self.open(&location)?;
+        let file = file.map_or_else(|| new_name(client), Ok)?;
+        let mut refused = None;
+        let stored = destination.put(&file, |out| {
+            backup::download(client, out).map_err(|error| {
+                refused = Some(error);
+                io::ErrorKind::Other.into()
+            })
+        });
+        let summary = stored.map_err(|error| refused.unwrap_or_else(|| failed(&location, &error)))?;
+        Ok((format!("{location}{file}"), summary))
+    }
+
+    /// The backup that `source` names. Of a folder or a prefix, that is the newest backup of the server's cluster; if the
+    /// server has no cluster yet or does not answer, of the only cluster that has backups there.
+    ///
+    /// # Errors
+    /// There is no such backup, or it cannot be downloaded.
+    pub(crate) fn fetch(&self, client: &Client, source: &str) -> Result<Fetched, CliError> {
+        let Some((location, file)) = parse(source)? else {
+            return Ok(Fetched { name: source.to_owned(), path: source.into(), _download: None });
+        };
+        let destination = self.open(&location)?;
+        let file = file.map_or_else(|| newest(&destination, &location, cluster_of(client)), Ok)?;
+        let name = format!("{location}{file}");
+        let Destination::S3(bucket, prefix) = destination else {
+            return Ok(Fetched { path: PathBuf::from(&name), name, _download: None });
+        };
+        let key = format!("{prefix}{file}");
+        let listed = bucket.list(&key).map_err(|error| failed(&location, &error))?;
+        let found = listed.into_iter().find(|(listed, _)| *listed == key);
+        let (_, bytes) = found.ok_or_else(|| CliError::Local(format!("{name} does not exist")))?;
+        let folder = scratch(bytes)?;
+        let path = folder.path().join(&file);
+        let downloaded = std::fs::File::create(&path).and_then(|mut copy| bucket.download(&key, bytes, &mut copy));
+        downloaded.map_err(|error| CliError::Local(format!("cannot download {name}: {error}")))?;
+        Ok(Fetched { name, path, _download: Some(folder) })
+    }
+
+    fn open(&self, location: &Location) -> Result<Destination, CliError> {
+        let settings = self.config()?.unwrap_or_default().backup;
+        Destination::open(location, &settings, Arc::new(SystemClock)).map_err(|error| failed(location, &error))
+    }
+}
+
+/// The cluster of the server, if it answers and is unsealed.
+pub(super) fn cluster_of(client: &Client) -> Option<Id> {
+    Id::from_uuid(client.get("sys/seal-status", &[]).ok()??.body["cluster_id"].as_str()?)
+}
+
+/// A private temporary folder with room for `bytes`. `/var/tmp` is preferred to `/tmp`, which is often in memory.
+pub(super) fn scratch(bytes: u64) -> Result<TempDir, CliError> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("keyward-").permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    let on_disk = std::env::var_os("TMPDIR").is_none().then(|| builder.tempdir_in("/var/tmp").ok()).flatten();
+    let folder = on_disk.map_or_else(|| builder.tempdir(), Ok);
+    let folder =
+        folder.map_err(|error| CliError::Local(format!("cannot make a temporary folder: {error}; set TMPDIR")))?;
+    let needed = bytes.saturating_add(MARGIN_BYTES);
+    if rustix::fs::statvfs(folder.path()).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < needed) {
+        let (path, needed) = (folder.path().display(), needed >> 20);
+        return Err(CliError::Local(format!("{path} needs {needed} MiB of free space: set TMPDIR to a larger disk")));
+    }
+    Ok(folder)
+}
+
+/// A folder or a prefix, with the object in it if one is named. `None` for a local file.
+fn parse(text: &str) -> Result<Option<(Location, Option<String>)>, CliError> {
+    let is_url = text.contains("://");
+    if !is_url && !text.ends_with('/') && !Path::new(text).is_dir() {
+        return Ok(None);
+    }
+    let object = text.rsplit_once('/').filter(|(_, file)| is_url && file.ends_with(EXTENSION));
+    let location = Location::try_from(object.map_or(text, |(prefix, _)| prefix).to_owned());
+    Ok(Some((location.map_err(|why| CliError::Usage(why.into()))?, object.map(|(_, file)| file.to_owned()))))
+}
+
+/// The name has the server's time, so that it sorts correctly among scheduled backups.
+fn new_name(client: &Client) -> Result<String, CliError> {
+    let codes = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
+    let health = client.get("sys/health", &codes)?.map(|answer| answer.body).unwrap_or_default();
+    let known = health["cluster_id"].as_str().and_then(Id::from_uuid).zip(health["server_time_utc"].as_i64());
+    let (cluster, seconds) = known.ok_or_else(|| {
+        CliError::Absent("the server is sealed or not initialised".into(), Some("see `keyward status`".into()))
+    })?;
+    Ok(Name::new(Timestamp(0).plus_seconds(seconds), cluster, false).to_string())
+}
+
+fn newest(destination: &Destination, location: &Location, cluster: Option<Id>) -> Result<String, CliError> {
+    let backups = destination.backups().map_err(|error| failed(location, &error))?;
+    let newest: BTreeMap<_, _> = backups.into_iter().map(|(name, _)| (name.cluster.0, name)).collect();
+    let (chosen, why) = match cluster {
+        Some(cluster) => (newest.get(&cluster.0), "no backup of this cluster"),
+        None => (newest.values().next().filter(|_| newest.len() == 1), "backups of several clusters"),
+    };
+    chosen.map(Name::to_string).ok_or_else(|| {
+        let choices: Vec<_> = newest.values().map(|name| format!("\n  {location}{name}")).collect();
+        CliError::Local(match choices.concat() {
+            none if none.is_empty() => format!("{location} has no backup named keyward-TIME-CLUSTER{EXTENSION}"),
+            choices => format!("{location} has {why}; name one, such as the newest of each cluster:{choices}"),
+        })
+    })
+}
+
+fn failed(location: &Location, error: &io::Error) -> CliError {
+    CliError::Local(format!("{location}: {error}"))
+}

@@ -1,0 +1,136 @@
+//! `operator rehearse`: restores a backup into a temporary folder, verifies it, and reports the result to its cluster.
+//!
+//! No server is started on the copy, so it can do nothing outside.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use keyward_model::Id;
+use keyward_server::backup::{self as format, BackupError, Manifest, Summary};
+use keyward_server::config::{Config, SealKind};
+use keyward_server::destination::Name;
+use keyward_server::system::backup_status::TEXT_CHARS_MAX;
+use serde_json::{Value, json};
+
+use super::backup::{self, keys};
+use super::destination::{self, Settings};
+use crate::client::Client;
+use crate::command::Session;
+use crate::error::CliError;
+use crate::output::{Format, printable};
+
+/// What to rehearse, and with which key.
+#[derive(Args, Debug)]
+pub(crate) struct Rehearse {
+    /// A backup; or a folder or s3://bucket/prefix, for its newest backup [default: the destination of the schedule]
+    source: Option<String>,
+    /// A key file of the cluster, or a file with its passphrase or with one share a line [default: the key file of a server
+    /// on this machine; else shares or the passphrase are asked for, or read from standard input]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+/// Rehearses a restore.
+///
+/// # Errors
+/// There is no backup or no key, or the backup cannot be restored with that key. Only the last is reported to the cluster.
+pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), CliError> {
+    if let Err(error) = keyward_crypto::memory::harden_process() {
+        session.output.hint(&format!("warning: core dumps and tracing could not be switched off: {error}"));
+    }
+    let (client, config) = (session.client()?.plain(), arguments.settings.config()?);
+    let open = |path: &Path| File::open(path).map_err(|error| CliError::file(path, "cannot read", &error));
+    if let Some(path) = arguments.key_file.as_deref().filter(|path| *path != Path::new("-")) {
+        open(path)?;
+    }
+    let own_key =
+        config.as_ref().map(Config::key_file).or_else(|| session.env.local_server_at(client.base())?.key_file);
+    let source = arguments.source.clone().map_or_else(|| scheduled(&client, config.as_ref()), Ok)?;
+
+    let mut began = Instant::now();
+    let fetched = arguments.settings.fetch(&client, &source)?;
+    let file = open(&fetched.path)?;
+    // A database with its indexes is larger than the rows in a backup.
+    let folder = destination::scratch(file.metadata().map_or(0, |found| found.len()).saturating_mul(2))?;
+    let manifest = format::manifest(open(&fetched.path)?);
+    let named = || Some(Name::parse(fetched.path.file_name()?.to_str()?)?.cluster);
+    let cluster = named().or(manifest.as_ref().ok().map(|manifest| manifest.cluster));
+    let failed = |error: BackupError| CliError::Local(error.to_string());
+    let restored = manifest.map_err(failed).and_then(|manifest: Manifest| {
+        if cluster != Some(manifest.cluster) {
+            return Err(CliError::Local("it is a backup of another cluster than its name says".into()));
+        }
+        let asked = Instant::now();
+        let by_key_file = manifest.seals.iter().any(|seal| seal.kind == SealKind::KeyFile.name());
+        let own_key = own_key.filter(|path| by_key_file && open(path).is_ok());
+        let keys = keys::ask(&manifest, arguments.key_file.as_deref().or(own_key.as_deref()));
+        began += asked.elapsed();
+        format::rehearse(file, folder.path(), &manifest.root_key(&keys?).map_err(failed)?).map_err(failed)
+    });
+    let restored = match restored {
+        Err(CliError::Local(why)) => Err(why),
+        other => Ok(other?),
+    };
+
+    let duration_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let line = |text: &String| printable(text).chars().take(TEXT_CHARS_MAX).collect::<String>();
+    let result = json!({
+        "cluster_id": cluster.map(Id::to_uuid),
+        "location": line(&fetched.name),
+        "entries": restored.as_ref().map_or(0, entries),
+        "duration_ms": duration_ms,
+        "error": restored.as_ref().err().map(line),
+    });
+    let recorded = report(&client, cluster, &result);
+    if let Ok(summary) = &restored {
+        show(session, &fetched.name, summary, duration_ms as f64 / 1000.0, recorded.is_ok())?;
+    }
+    if let Err(why) = recorded {
+        session.output.hint(&format!("warning: the result is not recorded for `keyward status`: {why}"));
+    }
+    restored.map(drop).map_err(|why| CliError::Local(format!("the rehearsal of {} failed: {why}", fetched.name)))
+}
+
+/// The destination of the schedule.
+fn scheduled(client: &Client, config: Option<&Config>) -> Result<String, CliError> {
+    if let Some(destination) = config.and_then(|config| config.backup.destination.as_ref()) {
+        return Ok(destination.to_string());
+    }
+    let status = client.get("sys/backups/status", &[])?.map_or(Value::Null, |answer| answer.body);
+    status["data"]["schedule"]["destination"].as_str().map(str::to_owned).ok_or_else(|| {
+        CliError::Usage("the server has no backup schedule: name a backup, a folder or s3://bucket/prefix".into())
+    })
+}
+
+fn report(client: &Client, cluster: Option<Id>, result: &Value) -> Result<(), String> {
+    match destination::cluster_of(client) {
+        None => Err(format!("no unsealed server answers at {}", client.base())),
+        own if own != cluster => Err(format!("this is no backup of the cluster at {}", client.base())),
+        _ => {
+            let sent = client.post("sys/backups/rehearsal", result);
+            sent.map(drop).map_err(|error| error.explain().trim_start_matches("error: ").trim_end().to_owned())
+        }
+    }
+}
+
+fn entries(summary: &Summary) -> u64 {
+    summary.totals.rows + summary.totals.versions
+}
+
+fn show(session: &mut Session, name: &str, summary: &Summary, seconds: f64, recorded: bool) -> Result<(), CliError> {
+    let entries = entries(summary);
+    if session.output.format() == Format::Table && session.output.field().is_none() {
+        backup::show(session, name, summary)?;
+        return session
+            .output
+            .say(&format!("\nRestored and decrypted {entries} entries in {seconds:.1} s. The signed sums match."));
+    }
+    let mut document = backup::document(name, summary);
+    (document["entries"], document["seconds"], document["recorded"]) =
+        (json!(entries), json!(seconds), json!(recorded));
+    session.output.document(&document)
+}

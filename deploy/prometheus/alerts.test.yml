@@ -1,0 +1,241 @@
+# promtool test rules alerts.test.yml
+# Each fault begins after minute 10. The clock starts at 0, so earlier times are negative.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="keyward", instance="node1"}', values: 1x10 0x10}
+    alert_rule_test:
+      - {alertname: KeywardDown, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: critical}
+            exp_annotations:
+              summary: node1 is down, sealed, or cannot write its audit
+              runbook: docs/operate/incidents/lost-node.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_sealed{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardSealed, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardSealed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: critical}
+            exp_annotations:
+              summary: node1 is sealed
+              runbook: docs/operate/incidents/sealed.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_leader_known{job="keyward", instance="node1"}', values: 1x10 0x10}
+    alert_rule_test:
+      - {alertname: KeywardNoLeader, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardNoLeader
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: critical}
+            exp_annotations:
+              summary: node1 knows no leader and takes no writes
+              runbook: docs/operate/incidents/no-leader.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="keyward", instance="node1"}', values: 1x10 1x10}
+      - {series: 'keyward_voters{job="keyward", instance="node1"}', values: 3x10 3x10}
+      - {series: 'keyward_leader_known{job="keyward", instance="node1"}', values: 1x10 0x10}
+    alert_rule_test:
+      - {alertname: KeywardQuorumLost, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardQuorumLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: no majority of the voters of keyward is up
+              runbook: docs/operate/incidents/lost-quorum.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_member_silence_seconds{job="keyward", instance="node1", name="node2"}', values: 0.2x10 30x10}
+    alert_rule_test:
+      - {alertname: KeywardMemberBehind, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardMemberBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, name: node2, severity: warning}
+            exp_annotations:
+              summary: node2 does not answer the leader, or does not keep up
+              runbook: docs/operate/incidents/lost-node.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_term{job="keyward", instance="node1"}', values: 1x10 2+1x10}
+    alert_rule_test:
+      - {alertname: KeywardFrequentElections, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardFrequentElections
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: keyward had more than five elections in 15 minutes
+              runbook: docs/operate/incidents/no-leader.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_disk_free_bytes{job="keyward", instance="node1"}', values: 2e10x10 9e9x10}
+      - {series: 'keyward_disk_size_bytes{job="keyward", instance="node1"}', values: 1e11x10 1e11x10}
+    alert_rule_test:
+      - {alertname: KeywardDiskLow, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardDiskLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: warning}
+            exp_annotations:
+              summary: the disk of node1 is almost full
+              runbook: docs/operate/incidents/full-disk.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_disk_full{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardDiskFull, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardDiskFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: critical}
+            exp_annotations:
+              summary: node1 refuses writes because it has no space, or cannot write its audit
+              runbook: docs/operate/incidents/full-disk.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_log_flush_seconds{job="keyward", instance="node1"}', values: 0.004x10 0.5x10}
+      - {series: 'keyward_applied_index{job="keyward", instance="node1"}', values: 1x10 2+1x10}
+    alert_rule_test:
+      - {alertname: KeywardDiskSlow, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardDiskSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: warning}
+            exp_annotations:
+              summary: node1 needs over 250 ms to flush its log
+              runbook: docs/operate/cluster.md#a-slow-disk
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_integrity_errors_total{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardDataDamaged, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardDataDamaged
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: critical}
+            exp_annotations:
+              summary: node1 read data that it did not write
+              runbook: docs/operate/incidents/damaged-file.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_certificate_end_seconds{job="keyward", instance="node1", of="api"}', values: 1210500x10 1210500x10}
+    alert_rule_test:
+      - {alertname: KeywardCertificateEnds, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardCertificateEnds
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, of: api, severity: warning}
+            exp_annotations:
+              summary: the api certificate of node1 was not renewed
+              runbook: docs/operate/incidents/untrusted-certificate.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_replay_detected_total{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardProofReplayed, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardProofReplayed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: warning}
+            exp_annotations:
+              summary: node1 received a DPoP proof twice
+              runbook: docs/operate/incidents/leaked-token.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_stores_unavailable{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardStoreUnavailable, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardStoreUnavailable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, instance: node1, severity: warning}
+            exp_annotations:
+              summary: node1 does not reach the store of a mount
+              runbook: docs/reference/stores.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_backup_failed_attempts{job="keyward", instance="node1"}', values: 0x10 2x10}
+    alert_rule_test:
+      - {alertname: KeywardBackupFailing, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardBackupFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: scheduled backups of keyward fail; keyward status shows why
+              runbook: docs/operate/scheduled-backups.md#when-a-backup-fails
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_backup_overdue{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardBackupOverdue, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardBackupOverdue
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: keyward has made no scheduled backup for two intervals
+              runbook: docs/operate/scheduled-backups.md#when-a-backup-fails
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_backup_last_timestamp_seconds{job="keyward", instance="node1"}', values: -93000x10 -93000x10}
+    alert_rule_test:
+      - {alertname: KeywardBackupOld, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardBackupOld
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: keyward has no backup from the last 26 hours
+              runbook: docs/operate/scheduled-backups.md
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_rehearsal_failed{job="keyward", instance="node1"}', values: 0x10 1x10}
+    alert_rule_test:
+      - {alertname: KeywardRehearsalFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardRehearsalFailed
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: critical}
+            exp_annotations:
+              summary: a backup of keyward could not be restored
+              runbook: docs/operate/scheduled-backups.md#rehearse-a-restore
+
+  - interval: 1m
+    input_series:
+      - {series: 'keyward_rehearsal_last_timestamp_seconds{job="keyward", instance="node1"}', values: -3023400x10 -3023400x10}
+    alert_rule_test:
+      - {alertname: KeywardRehearsalOld, eval_time: 10m, exp_alerts: []}
+      - alertname: KeywardRehearsalOld
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: keyward, severity: warning}
+            exp_annotations:
+              summary: no restore of keyward was rehearsed for 35 days
+              runbook: docs/operate/scheduled-backups.md#rehearse-a-restore

@@ -1,0 +1,144 @@
+# Alerts for Keyward. Each cluster is one Prometheus job whose name begins with "keyward".
+# `runbook` is a page of the Keyward repository.
+groups:
+  - name: keyward
+    rules:
+      - alert: KeywardDown
+        expr: up{job=~"keyward.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is down, sealed, or cannot write its audit"
+          runbook: docs/operate/incidents/lost-node.md
+
+      - alert: KeywardSealed
+        expr: keyward_sealed == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is sealed"
+          runbook: docs/operate/incidents/sealed.md
+
+      - alert: KeywardNoLeader
+        expr: keyward_leader_known == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader and takes no writes"
+          runbook: docs/operate/incidents/no-leader.md
+
+      - alert: KeywardQuorumLost
+        expr: sum by (job) (up) <= max by (job) (keyward_voters) / 2 and max by (job) (keyward_leader_known) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "no majority of the voters of {{ $labels.job }} is up"
+          runbook: docs/operate/incidents/lost-quorum.md
+
+      - alert: KeywardMemberBehind
+        expr: keyward_member_silence_seconds > 10 or keyward_member_lag_entries > 10000
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} does not answer the leader, or does not keep up"
+          runbook: docs/operate/incidents/lost-node.md
+
+      - alert: KeywardFrequentElections
+        expr: max by (job) (changes(keyward_term[15m])) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} had more than five elections in 15 minutes"
+          runbook: docs/operate/incidents/no-leader.md
+
+      - alert: KeywardDiskLow
+        expr: keyward_disk_free_bytes < 1024^3 or keyward_disk_free_bytes / keyward_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} is almost full"
+          runbook: docs/operate/incidents/full-disk.md
+
+      - alert: KeywardDiskFull
+        expr: keyward_disk_full == 1 or keyward_audit_late == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes because it has no space, or cannot write its audit"
+          runbook: docs/operate/incidents/full-disk.md
+
+      - alert: KeywardDiskSlow
+        expr: keyward_log_flush_seconds > 0.25 and changes(keyward_applied_index[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs over 250 ms to flush its log"
+          runbook: docs/operate/cluster.md#a-slow-disk
+
+      - alert: KeywardDataDamaged
+        expr: keyward_integrity_errors_total > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} read data that it did not write"
+          runbook: docs/operate/incidents/damaged-file.md
+
+      - alert: KeywardCertificateEnds
+        expr: keyward_certificate_end_seconds{of="api"} - time() < 14 * 86400 or keyward_certificate_end_seconds{of="node"} - time() < 4 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "the {{ $labels.of }} certificate of {{ $labels.instance }} was not renewed"
+          runbook: docs/operate/incidents/untrusted-certificate.md
+
+      - alert: KeywardProofReplayed
+        expr: increase(keyward_replay_detected_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} received a DPoP proof twice"
+          runbook: docs/operate/incidents/leaked-token.md
+
+      - alert: KeywardStoreUnavailable
+        expr: keyward_stores_unavailable > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach the store of a mount"
+          runbook: docs/reference/stores.md
+
+      - alert: KeywardBackupFailing
+        expr: max by (job) (keyward_backup_failed_attempts) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "scheduled backups of {{ $labels.job }} fail; keyward status shows why"
+          runbook: docs/operate/scheduled-backups.md#when-a-backup-fails
+
+      - alert: KeywardBackupOverdue
+        expr: max by (job) (keyward_backup_overdue) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has made no scheduled backup for two intervals"
+          runbook: docs/operate/scheduled-backups.md#when-a-backup-fails
+
+      - alert: KeywardBackupOld
+        expr: time() - max by (job) (keyward_backup_last_timestamp_seconds) > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has no backup from the last 26 hours"
+          runbook: docs/operate/scheduled-backups.md
+
+      - alert: KeywardRehearsalFailed
+        expr: max by (job) (keyward_rehearsal_failed) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "a backup of {{ $labels.job }} could not be restored"
+          runbook: docs/operate/scheduled-backups.md#rehearse-a-restore
+
+      - alert: KeywardRehearsalOld
+        expr: time() - max by (job) (keyward_rehearsal_last_timestamp_seconds) > 35 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "no restore of {{ $labels.job }} was rehearsed for 35 days"
+          runbook: docs/operate/scheduled-backups.md#rehearse-a-restore

@@ -1,0 +1,113 @@
+//! A real MinIO with one bucket, behind a proxy that can cut uploads.
+
+use std::fs;
+use std::io::{self, Read as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::client::Client;
+use crate::suite;
+
+/// The name of the bucket.
+pub const BUCKET: &str = "backups";
+/// The id of the access key.
+pub const KEY_ID: &str = "keyward-test";
+/// Its secret.
+pub const SECRET: &str = "not/a+real-s3-secret";
+
+/// The store. It is killed when this goes out of scope.
+pub struct Minio {
+    /// The URL of the proxy.
+    pub endpoint: String,
+    program: PathBuf,
+    address: SocketAddr,
+    process: Option<Child>,
+    limit: Arc<AtomicU64>,
+    folder: TempDir,
+}
+
+impl Minio {
+    /// Starts `KEYWARD_MINIO`, or `minio` from the path. `None`, and a line that says so, where there is none.
+    pub fn start() -> Option<Self> {
+        let program = PathBuf::from(std::env::var_os("KEYWARD_MINIO").unwrap_or_else(|| "minio".into()));
+        if Command::new(&program).arg("--version").output().is_err() {
+            eprintln!("NOT TESTED: backups in S3, because there is no minio (conda-forge: minio-server)");
+            return None;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir_all(folder.path().join("data").join(BUCKET)).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let limit = Arc::new(AtomicU64::new(u64::MAX));
+        let mut minio = Self { endpoint, program, address, process: None, limit: Arc::clone(&limit), folder };
+        std::thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Ok(store) = TcpStream::connect(address) else { continue };
+                relay(&client, &store, limit.load(Ordering::Relaxed));
+                relay(&store, &client, u64::MAX);
+            }
+        });
+        minio.restart();
+        Some(minio)
+    }
+
+    /// Starts it again with its data.
+    pub fn restart(&mut self) {
+        let mut command = Command::new(&self.program);
+        command
+            .args(["server", "--quiet", "--address", &self.address.to_string()])
+            .arg(self.folder.path().join("data"));
+        command.env("HOME", self.folder.path()).env("MINIO_ROOT_USER", KEY_ID).env("MINIO_ROOT_PASSWORD", SECRET);
+        command.env("MINIO_UPDATE", "off").env("MINIO_BROWSER", "off").env("MINIO_CI_CD", "on");
+        self.process = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        suite::wait_for("MinIO is ready", Duration::from_secs(60), || {
+            let answer = Client::new(&self.endpoint, "").send("GET", "/minio/health/cluster", &[], None);
+            answer.ok().filter(|answer| answer.status == 200)
+        });
+    }
+
+    /// Ends it as `kill -9` does.
+    pub fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.kill().ok();
+            process.wait().ok();
+        }
+    }
+
+    /// New connections are cut after their client has sent so many bytes.
+    pub fn cut_after(&self, bytes: u64) {
+        self.limit.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The folder on MinIO's disk that has an entry for each object below `prefix`.
+    pub fn objects(&self, prefix: &str) -> PathBuf {
+        self.folder.path().join("data").join(BUCKET).join(prefix)
+    }
+
+    /// The number of multipart uploads that are neither completed nor aborted.
+    pub fn open_uploads(&self) -> usize {
+        let objects = fs::read_dir(self.folder.path().join("data/.minio.sys/multipart")).unwrap().flatten();
+        objects.map(|object| fs::read_dir(object.path()).map_or(0, Iterator::count)).sum()
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+fn relay(from: &TcpStream, to: &TcpStream, limit: u64) {
+    let (from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+    std::thread::spawn(move || {
+        io::copy(&mut from.take(limit), &mut to).ok();
+        to.shutdown(Shutdown::Both).ok();
+    });
+}
