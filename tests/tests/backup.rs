@@ -249,6 +249,41 @@ fn every_seal_opens_its_backup() {
 }
 
 #[test]
+fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
+    let (folder, shape) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
+    let (mut old, made) = Node::filled(&folder, "old", "shamir", &shape);
+    let first = lines(&made["keys"]);
+    // A rekey without verification keeps the previous shares for a while, and so does the backup.
+    let nonce = old.client().put("sys/rekey/init", &shape).expect(200).json()["nonce"].take();
+    let rekeyed = old.client().put("sys/rekey/update", &json!({ "nonce": nonce, "key": first.trim() })).expect(200);
+    let second = lines(&rekeyed.json()["keys"]);
+    old.keyward("operator backup rekeyed.snap").unwrap();
+    old.typing("operator seals add key_file", &second).unwrap();
+    let seals = |node: &Node<'_>| node.server.seal_status()["keyward_seals"].take();
+    let both = json!(["keyfile", "shamir"]);
+    suite::wait_for("the key file is enrolled", SETTLE_MAX, || (seals(&old) == both).then_some(()));
+    old.keyward("operator backup both.snap").unwrap();
+
+    for (name, flag, typed) in [("by-file", "-key-file=old/seal/key", ""), ("by-share", "", &second)] {
+        let mut new = Node::start(&folder, name, "shamir", &old.token);
+        new.typing("operator restore both.snap", &first).unwrap_err();
+        new.typing(&format!("operator restore {flag} both.snap"), typed).unwrap();
+        new.crash();
+        assert_eq!(new.kept(), "old");
+        assert!(seals(&new) == both && new.server.seal_status()["type"] == "shamir");
+    }
+
+    // In place, and on a node that has opened its port for others.
+    old.keyward("operator join-token").unwrap();
+    put(&mut old.client(), "kept", "later");
+    old.keyward("operator raft snapshot restore rekeyed.snap").unwrap();
+    old.keyward("operator join-token").unwrap();
+    old.crash();
+    assert_eq!((old.kept(), seals(&old)), (json!("old"), both));
+    assert!(!old.keyward("operator seals list").unwrap().contains("previous"));
+}
+
+#[test]
 fn tokens_go_on_or_end_and_no_store_is_called_before_resume() {
     let (folder, store) = (TempDir::new().unwrap(), Server::dev());
     let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
@@ -332,7 +367,7 @@ fn bad_backups_and_a_kill_change_nothing() {
         says(&sent.unwrap().expect(400).text(), &[why]);
         for path in ["/v1/sys/storage/raft/snapshot-force", "/v1/sys/restore/secrets?path=secret"] {
             let sent = old.client().send("POST", path, &[("X-Vault-Token", &old.token)], Some(&bad));
-            assert!(sent.unwrap().expect(400).text().contains(why) || bad.is_empty(), "{path}: {why}");
+            says(&sent.unwrap().expect(400).text(), &[why]);
         }
     }
     says(&new.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["a key file"]);

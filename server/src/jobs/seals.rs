@@ -35,7 +35,7 @@ async fn turn(worker: &Worker, memory: &mut Memory) -> Result<(), Refusal> {
     let app = &worker.app;
     drop(app.rekeying.lock(&app.barrier).await); // wipes the shares of a rekey that is out of date
     let seen = memory.previous.take();
-    if app.barrier.is_sealed() {
+    if app.barrier.is_sealed() || app.cluster.restore().is_some() {
         return Ok(());
     }
     let seals = Seals::load(worker.reader())?;

@@ -88,8 +88,9 @@ fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {
         .map_err(|_| Refusal::malformed("Keyward-Backup-Key takes keys in hex or base64, separated by commas"))
 }
 
-/// Refuses parameters that the endpoint does not know: a misspelt `dry_run` or `revoke_tokens` must not pass.
-fn only(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
+/// Refuses a request without a backup, or with unknown parameters: a misspelt `dry_run` or `revoke_tokens` must not pass.
+fn check_request(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
+    context.request.upload.as_ref().ok_or(BackupError::Foreign("the request has no body"))?;
     if context.params.names().iter().all(|name| known.contains(&&**name)) {
         return Ok(());
     }

@@ -49,7 +49,7 @@ struct Run<'a> {
 
 /// `sys/restore/secrets`.
 pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
-    super::only(context, &["path", "dry_run"])?;
+    super::check_request(context, &["path", "dry_run"])?;
     let path =
         context.params.string("path")?.ok_or_else(|| Refusal::malformed("`path` must name a secret or a folder"))?;
     let dry_run = context.params.bool("dry_run")?.unwrap_or(false);

@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 use keyward_crypto::RootKey;
 use keyward_model::{Id, Secret, SecretBytes};
 use keyward_state::error::storage;
-use keyward_state::seal::{self, KEY_FILE, OpenedKeys};
+use keyward_state::seal::{self, KEY_FILE, OpenedKeys, Seals};
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
 use super::staging::Staging;
 use crate::backup::{Manifest, Summary, Unpacked};
-use crate::config::SealKind;
 use crate::core::app::{App, Worker};
 use crate::core::context::Context;
 use crate::core::refusal::Refusal;
@@ -71,7 +70,7 @@ pub(super) async fn check(context: &Context<'_>) -> Result<Answer, Refusal> {
 pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Answer, Refusal> {
     let (worker, app) = (context.worker, &context.worker.app);
     demand_target(worker, target)?;
-    super::only(context, &["revoke_tokens", "unseal_later"])?;
+    super::check_request(context, &["revoke_tokens", "unseal_later"])?;
     let revoke_tokens = context.params.bool("revoke_tokens")?.unwrap_or(false);
     // Vault's clients send no keys with a forced restore, and unseal afterwards.
     let unseal_later = target == Target::AnyKeys || context.params.bool("unseal_later")?.unwrap_or(false);
@@ -143,7 +142,8 @@ fn needs_force(manifest: &Manifest) -> Refusal {
 /// Opens a seal of the backup with the `given` keys, which must fit, or else with this node's key file, if that fits.
 fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Option<Opener>, Refusal> {
     let by_key_files = manifest.seals.iter().any(seal::restore::is_of_a_node);
-    if by_key_files && app.config.seal.kind != SealKind::KeyFile {
+    let configured = app.config.seal.kind.name();
+    if by_key_files && !manifest.seals.iter().any(|record| record.name().as_str() == configured) {
         return Err(Refusal::malformed(
             "the nodes of this backup unseal themselves by a key file: start this one with seal.kind = \"key_file\", too",
         ));
@@ -167,8 +167,8 @@ fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prep
     let present = app.barrier.keyring().ok().filter(|keys| keys.domain() == manifest.domain);
     if let Some(present) = present {
         // The present seals stay: those of the backup may have been replaced for a reason, and their keys discarded.
-        let (keys, seals) = (unpacked.open(&present.root)?, seal::records(&app.store.reader().map_err(storage)?)?);
-        seal::restore::replace(&unpacked.store, &keys.keyring, &seals)?;
+        let (keys, seals) = (unpacked.open(&present.root)?, Seals::load(&app.store.reader().map_err(storage)?)?);
+        seal::restore::keep(&unpacked.store, &keys.keyring, &seals)?;
         return Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file: false });
     }
     let by_key_files = manifest.seals.iter().any(seal::restore::is_of_a_node);

@@ -1,26 +1,22 @@
 //! The seals of a state that comes from a backup.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use keyward_crypto::{KeyFileSeal, Keyring, RootKey};
 use keyward_model::{Change, Command, Entropy, Id, Outcome, Row, Secret, SecretBytes, Table, Timestamp};
 use keyward_storage::{Content, Entry, Position, Store, row_digest};
 
-use super::{KEY_FILE, SEALS, SealRecord, context, of_keys, put_records, record};
+use super::set::TRANSITION;
+use super::{SEALS, SealName, SealRecord, Seals, record};
 use crate::draft::Draft;
 use crate::error::{StateError, storage};
 
 /// The root key and the record that gave it, if `keys` open any of `records`, whichever node it belongs to.
 pub fn root_key<'a>(records: &'a [SealRecord], domain: Id, keys: &[SecretBytes]) -> Option<(RootKey, &'a SealRecord)> {
-    records.iter().find_map(|record| {
-        let (seal, wrapped) = (of_keys(&record.kind, keys).ok()?, STANDARD.decode(&record.wrapped).ok()?);
-        Some((seal.unwrap(&wrapped, &context(domain)).ok()?, record))
-    })
+    records.iter().find_map(|record| Some((record.unlock(domain, keys).ok()?, record)))
 }
 
 /// Whether a node unseals itself by this record.
 pub fn is_of_a_node(record: &SealRecord) -> bool {
-    record.kind == KEY_FILE && !record.recovery
+    record.name() == SealName::KeyFile
 }
 
 /// `records` with these `keys` of `node` in place of the key files of all earlier nodes.
@@ -38,28 +34,49 @@ pub fn adopted(
         let record = record(&KeyFileSeal::new(key), root, domain, (1, 1), false, entropy)?;
         Ok(SealRecord { node: Some(node.to_uuid()), ..record })
     });
-    own.chain(records.iter().filter(|record| !is_of_a_node(record)).cloned().map(Ok)).collect()
+    // The order says which seal is the primary one.
+    let (before, after) = records.split_at(records.iter().position(is_of_a_node).unwrap_or(records.len()));
+    let after = after.iter().filter(|record| !is_of_a_node(record));
+    before.iter().cloned().map(Ok).chain(own).chain(after.cloned().map(Ok)).collect()
 }
 
-/// Replaces the records of the seals within a command.
+/// Replaces the records of the seals within a command. An unfinished change of key files was for the old members, and ends.
 ///
 /// # Errors
-/// The row cannot be read.
+/// A row cannot be read.
 pub fn put(draft: &mut Draft<'_>, records: &[SealRecord]) -> Result<(), StateError> {
-    put_records(draft, records)
+    Seals::edit(draft, |seals| {
+        (seals.records, seals.transition.rollout) = (records.to_vec(), None);
+        Ok(())
+    })
 }
 
-/// Replaces them in an unpacked backup whose signed sum was verified, and signs the new sum.
+/// Replaces the records in an unpacked backup whose signed sum was verified.
 ///
 /// # Errors
 /// The database fails.
 pub fn replace(store: &Store, keyring: &Keyring, records: &[SealRecord]) -> Result<(), StateError> {
-    let old = store.reader().and_then(|reader| reader.row(Table::Config, SEALS)).map_err(storage)?;
-    let old = old.ok_or_else(|| StateError::invalid("the backup has no seals"))?;
-    let body = serde_json::to_vec(records).map_err(|error| StateError::internal(error.to_string()))?;
-    let row = Row { rev: old.rev + 1, body, ..old.clone() };
+    rewrite(store, keyring, SEALS, &records)
+}
+
+/// Gives such a backup all `present` seals in place of its own, previous shares included.
+///
+/// # Errors
+/// The database fails.
+pub fn keep(store: &Store, keyring: &Keyring, present: &Seals) -> Result<(), StateError> {
+    replace(store, keyring, &present.records)?;
+    rewrite(store, keyring, TRANSITION, &present.transition)
+}
+
+/// Writes a row of the configuration into a database that belongs to no node, and signs the new sum.
+fn rewrite(store: &Store, keyring: &Keyring, key: &[u8], body: &impl serde::Serialize) -> Result<(), StateError> {
+    let old = store.reader().and_then(|reader| reader.row(Table::Config, key)).map_err(storage)?;
+    let body = serde_json::to_vec(body).map_err(|error| StateError::internal(error.to_string()))?;
+    let rev = old.as_ref().map_or(1, |old| old.rev + 1);
+    let row = Row { key: key.to_vec(), rev, group: Vec::new(), due: None, head: None, body };
     let mut writer = store.writer().map_err(storage)?;
-    let after = writer.sum().minus(row_digest(Table::Config, &old)).plus(row_digest(Table::Config, &row));
+    let without = old.map_or(writer.sum(), |old| writer.sum().minus(row_digest(Table::Config, &old)));
+    let after = without.plus(row_digest(Table::Config, &row));
     let command = Command {
         request: Id::ZERO,
         at: Timestamp(0),
@@ -68,7 +85,7 @@ pub fn replace(store: &Store, keyring: &Keyring, records: &[SealRecord]) -> Resu
         changes: vec![Change::Put { table: Table::Config, row }],
         intent: Vec::new(),
     };
-    let position = Position { term: 0, leader: 0, index: 1 };
+    let position = Position { term: 0, leader: 0, index: writer.applied().map_or(1, |at| at.index + 1) };
     if writer.apply(&[Entry { position, content: Content::Commands(&[command]) }]).map_err(storage)?
         != [[Outcome::Done]]
     {

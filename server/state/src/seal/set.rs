@@ -15,7 +15,7 @@ use crate::draft::{Columns, Draft};
 use crate::error::StateError;
 
 /// Row with the unfinished part of a change of seals. Absent when there is none.
-const TRANSITION: &[u8] = b"seals/transition";
+pub(super) const TRANSITION: &[u8] = b"seals/transition";
 
 /// Names one seal of an installation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
