@@ -100,6 +100,9 @@ impl Global {
 pub(crate) enum Command {
     /// Start a server
     Server(server::Arguments),
+    /// Start a server with the flags and the configuration of `vault server`
+    #[command(hide = true)]
+    VaultServer(server::vault::Arguments),
     /// Show whether the server is initialised and unsealed (exit code 2 when sealed)
     Status(status::Arguments),
     /// Check this machine, the server and its cluster, and say what to do

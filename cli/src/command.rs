@@ -67,6 +67,7 @@ use crate::error::CliError;
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
         Command::Server(arguments) => server::run(&session.env, arguments),
+        Command::VaultServer(arguments) => server::vault::run(&session.env, &arguments),
         Command::Status(arguments) => status::run(session, &arguments),
         Command::Doctor(arguments) => doctor::run(session, &arguments),
         Command::Login(arguments) => login::run(session, &arguments),

@@ -14,18 +14,16 @@ use reqwest::Url;
 
 pub(crate) use self::local::LocalServer;
 use crate::error::CliError;
+use crate::program::Program;
 
 /// Where a client looks when nothing says otherwise.
 pub(crate) const DEFAULT_ADDRESS: &str = "https://127.0.0.1:8200";
-
-const PREFIXES: [&str; 3] = ["KEYWARD_", "BAO_", "VAULT_"];
-const TOKEN_FILE: &str = ".keyward-token";
-const FOREIGN_TOKEN_FILE: &str = ".vault-token";
 
 /// The variables that matter here, read once in `main`.
 pub(crate) struct Environment {
     variables: BTreeMap<String, String>,
     home: Option<PathBuf>,
+    program: Program,
     /// The server whose configuration the command was given.
     named: Option<LocalServer>,
 }
@@ -51,22 +49,32 @@ impl Environment {
     /// Keeps those of `variables` that start with one of our prefixes, and `HOME`. What is no text stays in a form that
     /// no use accepts: to leave it out would let another variable take its place.
     pub(crate) fn from_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
-        let mut known = Self { variables: BTreeMap::new(), home: None, named: None };
+        let mut known = Self { variables: BTreeMap::new(), home: None, program: Program::Keyward, named: None };
         for (name, value) in variables {
             let Ok(name) = name.into_string() else { continue };
             if name == "HOME" {
                 known.home = Some(value).filter(|home| !home.is_empty()).map(PathBuf::from);
-            } else if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+            } else if known.program.prefixes().iter().any(|prefix| name.starts_with(prefix)) {
                 known.variables.insert(name, value.to_string_lossy().into_owned());
             }
         }
         known
     }
 
+    /// The same environment as `program` sees it: with its variables and its token file only.
+    pub(crate) fn of(self, program: Program) -> Self {
+        Self { program, ..self }
+    }
+
+    /// The name that the binary was called by.
+    pub(crate) fn program(&self) -> Program {
+        self.program
+    }
+
     /// The first of `KEYWARD_<name>`, `BAO_<name>`, `VAULT_<name>` that is set and not empty, without what was pasted
     /// with it.
     pub(crate) fn find(&self, name: &str) -> Option<Found> {
-        PREFIXES.iter().find_map(|prefix| {
+        self.program.prefixes().iter().find_map(|prefix| {
             let origin = format!("{prefix}{name}");
             let value = self.variables.get(&origin).map(|value| pasted(value)).filter(|value| !value.is_empty())?;
             Some(Found { value: value.to_owned(), origin })
@@ -108,7 +116,7 @@ impl Environment {
             return Ok(Some(Token { value: Secret::new(value), origin }));
         }
         let Some(home) = &self.home else { return Ok(None) };
-        for name in [TOKEN_FILE, FOREIGN_TOKEN_FILE] {
+        for name in self.program.token_files() {
             let path = home.join(name);
             let bytes = match fs::read(&path) {
                 Ok(bytes) => Secret::new(bytes),
@@ -133,8 +141,9 @@ impl Environment {
         let home = self.home.as_ref().ok_or_else(|| {
             CliError::Local("there is no `HOME` to keep the token in: pass --no-store and set `KEYWARD_TOKEN`".into())
         })?;
-        let path = home.join(TOKEN_FILE);
-        let fresh = home.join(format!("{TOKEN_FILE}.{}", std::process::id()));
+        let name = self.program.token_files()[0];
+        let path = home.join(name);
+        let fresh = home.join(format!("{name}.{}", std::process::id()));
         let written = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh).and_then(
             |mut file| {
                 file.set_permissions(fs::Permissions::from_mode(0o600))?;
@@ -216,7 +225,7 @@ mod tests {
         let environment = environment(&[("HOME", &home_text)]);
         let token = || environment.token().unwrap().map(|token| (token.value.expose().clone(), token.origin));
         assert_eq!(token(), None);
-        fs::write(home.path().join(FOREIGN_TOKEN_FILE), "theirs\n").unwrap();
+        fs::write(home.path().join(".vault-token"), "theirs\n").unwrap();
         assert_eq!(token(), Some(("theirs".into(), "~/.vault-token".into())));
         let path = environment.store_token("ours").unwrap();
         assert_eq!(token(), Some(("ours".into(), "~/.keyward-token".into())));
@@ -242,7 +251,7 @@ mod tests {
                 "\u{feff}".encode_utf16().chain(written.encode_utf16()).flat_map(bytes).collect()
             };
             for bytes in [written.as_bytes().to_vec(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
-                for name in [TOKEN_FILE, FOREIGN_TOKEN_FILE] {
+                for name in [".keyward-token", ".vault-token"] {
                     fs::write(home.path().join(name), &bytes).unwrap();
                     let environment = environment(&[("HOME", &home_text)]);
                     assert_eq!(environment.token().unwrap().unwrap().value.expose(), "s.t", "{name}: {written:?}");

@@ -2,6 +2,8 @@
 
 mod args;
 
+mod program;
+
 mod meant;
 
 mod command;
@@ -40,10 +42,11 @@ static ALLOCATOR: keyward_crypto::memory::WipingAllocator = keyward_crypto::memo
 fn main() -> ExitCode {
     // One TLS provider for the whole process, chosen before anything can ask for it; a second call would be ours, too.
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
-    let arguments = match text(std::env::args_os()) {
+    let mut arguments = match text(std::env::args_os()) {
         Ok(arguments) => args::normalise(arguments),
         Err(error) => return end(&error),
     };
+    let program = program::Program::adopt(&mut arguments);
     let cli = match args::parse(&arguments) {
         Ok(cli) => cli,
         Err(mut refusal) => {
@@ -58,7 +61,7 @@ fn main() -> ExitCode {
             return ExitCode::from(code);
         }
     };
-    let environment = Environment::from_variables(std::env::vars_os());
+    let environment = Environment::from_variables(std::env::vars_os()).of(program);
     match Session::new(environment, cli.global).and_then(|mut session| command::run(&mut session, cli.command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => end(&error),

@@ -9,8 +9,13 @@ use tracing_subscriber::EnvFilter;
 
 /// Starts logging. A second call changes nothing.
 pub fn start() {
+    start_at("info");
+}
+
+/// The same with this filter in place of `info`, unless the variable is set.
+pub fn start_at(level: &str) {
     let said = std::env::var(VARIABLE).unwrap_or_default();
-    let wanted = EnvFilter::try_new(if said.is_empty() { SHOWN.to_owned() } else { with_state(&said) });
+    let wanted = EnvFilter::try_new(if said.is_empty() { SHOWN.replacen("info", level, 1) } else { with_state(&said) });
     let refused = wanted.as_ref().err().map(ToString::to_string);
     let filter = wanted.unwrap_or_else(|_| EnvFilter::new(SHOWN));
     // A file or the system's journal wants no escape codes, and a person may want none either (no-color.org).

@@ -4,14 +4,17 @@ mod dev_secrets;
 
 mod systemd;
 
+pub(crate) mod vault;
+
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_model::Clock as _;
+use keyward_model::{Clock as _, Secret};
 use keyward_server::boot::{self, Dev, Running};
 use keyward_server::clock::{OsEntropy, SystemClock};
 use keyward_server::config::{self, Config, Durability, SealKind, Tls};
@@ -22,9 +25,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
 use self::dev_secrets::DevSecrets;
-use crate::env::{Environment, LocalServer};
+use crate::client::{Client, Target};
+use crate::env::{Environment, Found, LocalServer};
 use crate::error::CliError;
 use crate::input;
+use crate::tls::Trust;
 
 /// Start a server. Without anything else: durable, in ./keyward-data, with TLS and a key file that unseals it
 #[derive(Debug, clap::Args)]
@@ -108,7 +113,7 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
         }
         let running = boot::start(config, Some(&dev)).map_err(failed)?;
         let Some(secrets) = secrets else { return until_stopped(running, greet_dev) };
-        if let Err(error) = secrets.mount(&running, LocalServer::of(&running.app.config).address) {
+        if let Err(error) = secrets.mount(&running) {
             running.stop();
             return Err(error);
         }
@@ -160,7 +165,13 @@ fn development(environment: &Environment, arguments: Arguments, memory: &Path) -
         Some(address) => address,
         None => from_variable()?.unwrap_or_else(|| Config::default().listen.address),
     };
-    let config = Config {
+    let root_token = arguments.dev_root_token_id;
+    let root_token = root_token.or_else(|| environment.find("DEV_ROOT_TOKEN_ID").map(|found| found.value));
+    Ok((dev_config(address, memory), Dev { root_token }))
+}
+
+fn dev_config(address: SocketAddr, memory: &Path) -> Config {
+    Config {
         data: memory.to_owned(),
         listen: config::Listen {
             address,
@@ -171,10 +182,21 @@ fn development(environment: &Environment, arguments: Arguments, memory: &Path) -
         seal: config::Seal { kind: SealKind::Shamir, ..Default::default() },
         audit: config::Audit { durability: Durability::Fsync, ..Config::default().audit },
         ..Config::default()
-    };
-    let root_token = arguments.dev_root_token_id;
-    let root_token = root_token.or_else(|| environment.find("DEV_ROOT_TOKEN_ID").map(|found| found.value));
-    Ok((config, Dev { root_token }))
+    }
+}
+
+/// A client of this process's development server, with its root token.
+fn dev_client(running: &Running) -> Result<Client, CliError> {
+    let address = LocalServer::of(&running.app.config).address;
+    Client::new(Target {
+        address: Found { value: address, origin: "the server itself".into() },
+        trust: Trust::Anyone,
+        identity: None,
+        token: running.root_token.as_ref().map(|token| Secret::new(token.expose().clone())),
+        namespace: None,
+        wrap_ttl: None,
+        timeout: Duration::from_secs(30),
+    })
 }
 
 /// Says so if `-seal` names another seal than the installation has: it counts for new installations only. The server starts all
@@ -294,7 +316,7 @@ fn memory_folder() -> io::Result<tempfile::TempDir> {
 }
 
 /// Lets `greet` say that the server is ready, and waits. Who reads that may send a signal at once.
-fn until_stopped(running: Running, greet: fn(&Running)) -> Result<(), CliError> {
+fn until_stopped(running: Running, greet: impl FnOnce(&Running)) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -308,7 +330,7 @@ fn until_stopped(running: Running, greet: fn(&Running)) -> Result<(), CliError> 
 }
 
 /// Comes back when the server should stop: a signal, or a failure of the node.
-async fn signals(running: &Running, greet: fn(&Running)) -> io::Result<()> {
+async fn signals(running: &Running, greet: impl FnOnce(&Running)) -> io::Result<()> {
     let (mut terminate, mut interrupt, mut hangup) =
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?);
     let mut failure = running.failure();

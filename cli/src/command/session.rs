@@ -13,6 +13,7 @@ use crate::env::{DEFAULT_ADDRESS, Environment, Found, Token};
 use crate::error::{Authority, CliError};
 use crate::input;
 use crate::output::{Format, Output, Sink};
+use crate::program::Program;
 use crate::tls::{Identity, Trust};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,7 +74,7 @@ impl Session {
     pub(crate) fn address(&self) -> Found {
         let Self { env, global, .. } = self;
         let local = || {
-            let local = env.local_server()?;
+            let local = env.local_server().filter(|_| env.program() == Program::Keyward)?;
             let origin = match local.config {
                 Some(_) => local.origin(),
                 None => format!("the server last started here ({})", local.origin()),

@@ -7,12 +7,16 @@ use serde_json::json;
 use super::Session;
 use crate::error::CliError;
 use crate::output::Format;
+use crate::program::Program;
 
 /// Prints one line, or a document if a flag asks for it.
 ///
 /// # Errors
 /// The output cannot be written, or the field does not exist.
 pub(super) fn run(session: &mut Session) -> Result<(), CliError> {
+    if session.env.program() != Program::Keyward {
+        return session.output.text(&(session.env.program().compatible_version() + "\n"));
+    }
     // `KEYWARD_FORMAT` does not count: scripts set it for other commands, and cut the version out of this line.
     if session.global.format.is_none_or(|format| format == Format::Table) && session.output.field().is_none() {
         return session.output.text(&format!("keyward {VERSION} (knows data formats {FIRST} to {FORMAT})\n"));

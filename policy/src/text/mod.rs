@@ -27,8 +27,11 @@ mod format;
 
 mod password;
 
+mod settings;
+
 pub use self::format::format;
 pub use self::password::PasswordPolicy;
+pub use self::settings::{Setting, settings};
 use crate::rule::Policy;
 
 /// Longest policy text, in bytes.
@@ -74,11 +77,14 @@ fn set_twice(name: &str, at: node::Position) -> String {
 }
 
 fn read(text: &str, origin: Origin) -> Result<Policy, PolicyError> {
+    items(text, origin).and_then(stanza::policy).map_err(PolicyError)
+}
+
+fn items(text: &str, origin: Origin) -> Result<Vec<node::Item>, String> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(PolicyError(format!("text of {} bytes is longer than {TEXT_BYTES_MAX}", text.len())));
+        return Err(format!("text of {} bytes is longer than {TEXT_BYTES_MAX}", text.len()));
     }
-    let items = if text.trim_start().starts_with('{') { json::parse(text, origin) } else { hcl::parse(text, origin) };
-    items.and_then(stanza::policy).map_err(PolicyError)
+    if text.trim_start().starts_with('{') { json::parse(text, origin) } else { hcl::parse(text, origin) }
 }
 
 /// `text` in double quotes, as error messages show names.

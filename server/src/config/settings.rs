@@ -152,7 +152,8 @@ pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
     let written = text.lines().nth(number - 1).unwrap_or_default().trim();
     let hint = match written {
         _ if text.trim_start().starts_with('{') || text.contains("listener \"") || text.contains("storage \"") => {
-            "\nthis looks like the configuration of another server; `keyward server check-config --print` shows one of Keyward"
+            "\nthis looks like the configuration of another server; `keyward server check-config --print` shows one of Keyward\n\
+             through a link named `vault` or `bao`, this binary reads their configuration"
         }
         _ if written.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']) => {
             "\nquotes must be straight: \" or '"

@@ -18,7 +18,9 @@ use crate::client::{Client, Method};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
+use crate::output::Format;
 use crate::output::cell;
+use crate::program::Program;
 
 const ATTEMPT: &str = "sys/generate-root/attempt";
 const UPDATE: &str = "sys/generate-root/update";
@@ -91,6 +93,9 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
             Zeroizing::new(encoded.clone())
         };
         let token = decode(&encoded, arguments.otp.as_deref().unwrap_or_default())?;
+        if session.env.program() != Program::Keyward && session.output.format() == Format::Table {
+            return session.output.say(token.expose());
+        }
         return show_token(session, &token);
     }
     if arguments.cancel {

@@ -2,17 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use keyward_model::Secret;
 use keyward_server::boot::Running;
 use keyward_server::config::Config;
 use serde_json::json;
 
-use crate::client::{Client, Target};
-use crate::env::Found;
 use crate::error::CliError;
-use crate::tls::Trust;
 
 /// A YAML file, or a folder with a file for each secret.
 pub(super) struct DevSecrets {
@@ -53,16 +48,9 @@ impl DevSecrets {
     ///
     /// # Errors
     /// They cannot be read; the message says where they are wrong.
-    pub(super) fn mount(&self, running: &Running, address: String) -> Result<(), CliError> {
-        let client = Client::new(Target {
-            address: Found { value: address, origin: "the server itself".into() },
-            trust: Trust::Anyone,
-            identity: None,
-            token: running.root_token.as_ref().map(|token| Secret::new(token.expose().clone())),
-            namespace: None,
-            wrap_ttl: None,
-            timeout: Duration::from_secs(30),
-        })?;
-        client.post("sys/mounts/dev", &json!({ "type": self.kind, "store": { "path": self.name } })).map(drop)
+    pub(super) fn mount(&self, running: &Running) -> Result<(), CliError> {
+        super::dev_client(running)?
+            .post("sys/mounts/dev", &json!({ "type": self.kind, "store": { "path": self.name } }))
+            .map(drop)
     }
 }

@@ -1,0 +1,184 @@
+//! `vault server` and `bao server`: their flags, their configuration, and the lines that scripts wait for.
+
+mod settings;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_server::boot::{self, Dev, Running};
+use keyward_server::config::{self, Config, Tls};
+use keyward_server::{files, telemetry};
+use serde_json::json;
+use tempfile::TempDir;
+
+use self::settings::Settings;
+use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, say, sweep_left_over, until_stopped};
+use crate::client::{Method, quoted};
+use crate::env::{Environment, LocalServer};
+use crate::error::CliError;
+use crate::program::Program;
+
+/// What `storage "inmem"` needs of `/dev/shm`, which has only 64 MiB in many containers.
+const MEMORY_BYTES_MIN: u64 = 1 << 30;
+
+/// The flags of `vault server`.
+#[derive(Debug, clap::Args)]
+#[command(override_usage = "vault server [OPTIONS]")]
+pub(crate) struct Arguments {
+    /// A configuration in HCL or JSON, or a folder of .hcl and .json files; may be given more than once
+    #[arg(long, value_name = "PATH")]
+    config: Vec<PathBuf>,
+    /// trace, debug, info, warn or error [env: VAULT_LOG_LEVEL]
+    #[arg(long, value_name = "LEVEL")]
+    log_level: Option<String>,
+    /// Accepted with a warning: the log is always text
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<String>,
+    /// For development: in memory, initialised and unsealed, `secret/` a KV v2 mount
+    #[arg(long)]
+    dev: bool,
+    /// As -dev, with a KV v1 mount
+    #[arg(long)]
+    dev_kv_v1: bool,
+    /// As -dev, with TLS
+    #[arg(long)]
+    dev_tls: bool,
+    /// Where -dev-tls writes vault-ca.pem
+    #[arg(long, value_name = "FOLDER")]
+    dev_tls_cert_dir: Option<PathBuf>,
+    /// A further name for the certificate of -dev-tls
+    #[arg(long, value_name = "NAME")]
+    dev_tls_san: Vec<String>,
+    /// The root token [env: VAULT_DEV_ROOT_TOKEN_ID]
+    #[arg(long, value_name = "TOKEN")]
+    dev_root_token_id: Option<String>,
+    /// Where to listen [env: VAULT_DEV_LISTEN_ADDRESS] [default: 127.0.0.1:8200]
+    #[arg(long, value_name = "HOST:PORT")]
+    dev_listen_address: Option<String>,
+    /// Do not write the root token to ~/.vault-token
+    #[arg(long)]
+    dev_no_store_token: bool,
+    /// What the server does anyway
+    #[arg(long, hide = true)]
+    exit_on_core_shutdown: bool,
+}
+
+/// Runs the server until a signal or a failure ends it.
+///
+/// # Errors
+/// The configuration cannot be honoured, or the server cannot start or go on.
+pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<(), CliError> {
+    // The entry points of container images pass every flag, with an empty value if it is not set.
+    let choose = |flag: &Option<String>, name| {
+        flag.clone().filter(|value| !value.is_empty()).or_else(|| Some(environment.find(name)?.value))
+    };
+    let mut settings = Settings::read(&arguments.config)?;
+    start_log(choose(&arguments.log_level, "LOG_LEVEL").or(settings.take("log_level")).as_deref())?;
+    if arguments.log_format.as_deref() == Some("json") {
+        tracing::warn!("-log-format is ignored: the log is text");
+    }
+    let pid_file = settings.take("pid_file");
+    let is_dev = arguments.dev || arguments.dev_tls || arguments.dev_kv_v1;
+    let mut memory = None;
+    let mut in_memory = || Ok::<_, CliError>(memory.insert(scratch(is_dev)?).path().to_owned());
+    let config = if is_dev {
+        let address = choose(&arguments.dev_listen_address, "DEV_LISTEN_ADDRESS");
+        let address = address.as_deref().map(socket).transpose()?.unwrap_or(Config::default().listen.address);
+        let mut config = dev_config(address, &in_memory()?);
+        if arguments.dev_tls {
+            config.listen.tls = Tls::LocalCa;
+            config.listen.names.clone_from(&arguments.dev_tls_san);
+        }
+        config
+    } else if arguments.config.is_empty() {
+        return Err(CliError::Usage("name a configuration with -config=FILE, or use -dev".into()));
+    } else {
+        settings.translate(environment, in_memory)?
+    };
+    settings.warn_of_the_rest();
+
+    let dev = is_dev.then(|| Dev { root_token: choose(&arguments.dev_root_token_id, "DEV_ROOT_TOKEN_ID") });
+    let running = boot::start(config, dev.as_ref()).map_err(|error| CliError::Server(error.to_string()))?;
+    let banner = match prepare(environment, arguments, pid_file.as_deref(), &running) {
+        Ok(banner) => banner,
+        Err(error) => {
+            running.stop();
+            return Err(error);
+        }
+    };
+    let ended = until_stopped(running, |_| say(&banner));
+    if let Some(file) = pid_file {
+        fs::remove_file(file).ok();
+    }
+    ended
+}
+
+fn start_log(level: Option<&str>) -> Result<(), CliError> {
+    telemetry::start_at(match level.unwrap_or("info").to_lowercase().as_str() {
+        // Only ours: libraries may log what they send.
+        "trace" | "debug" => "info,keyward_server=debug",
+        "info" | "notice" => "info",
+        "warn" | "warning" => "warn",
+        "err" | "error" => "error",
+        _ => return Err(CliError::Usage("the log level must be trace, debug, info, warn or error".into())),
+    });
+    Ok(())
+}
+
+/// An address as Go writes it: without a host it means all interfaces.
+fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
+    let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
+    config::address(&whole).map_err(|why| CliError::Server(format!("cannot listen on `{text}`: {why}")))
+}
+
+/// A data folder that ends with the process.
+fn scratch(is_dev: bool) -> Result<TempDir, CliError> {
+    sweep_left_over();
+    let fits = is_dev || files::space(Path::new("/dev/shm")).is_ok_and(|space| space.free >= MEMORY_BYTES_MIN);
+    let folder = if fits { memory_folder() } else { TempDir::with_prefix(DEV_FOLDER) };
+    folder.map_err(|error| CliError::Server(format!("no folder for the data: {error}")))
+}
+
+/// Does what scripts expect to be done when they see the banner, and returns that.
+fn prepare(
+    environment: &Environment,
+    arguments: &Arguments,
+    pid_file: Option<&str>,
+    running: &Running,
+) -> Result<String, CliError> {
+    if let Some(file) = pid_file.map(Path::new) {
+        fs::write(file, std::process::id().to_string())
+            .map_err(|error| CliError::file(file, "cannot write", &error))?;
+    }
+    let program = environment.program();
+    let LocalServer { address, ca, .. } = LocalServer::of(&running.app.config);
+    let mut banner = format!("Api Address: {}\nVersion: {}\n\n", running.app.address(), program.compatible_version());
+    banner += &format!("==> {} server started! Log data will stream in below:\n", program.product());
+    let (Some(token), Some(key)) = (&running.root_token, &running.unseal_key) else { return Ok(banner) };
+
+    if arguments.dev_kv_v1 {
+        let client = dev_client(running)?;
+        client.send(Method::Delete, "sys/mounts/secret", &[], None)?;
+        client.post("sys/mounts/secret", &json!({ "type": "kv", "options": { "version": "1" } }))?;
+    }
+    if !arguments.dev_no_store_token
+        && let Err(error) = environment.store_token(token.expose())
+    {
+        tracing::warn!("the root token is not stored: {}", error.explain().trim());
+    }
+    let prefix = if program == Program::Bao { "BAO" } else { "VAULT" };
+    banner += &format!(
+        "\nEverything is in memory, and lost when the server stops.\n\n    $ export {prefix}_ADDR='{address}'\n"
+    );
+    if let Some(ca) = ca {
+        let copy = arguments.dev_tls_cert_dir.as_ref().unwrap_or(&running.app.config.data).join("vault-ca.pem");
+        fs::read(ca)
+            .and_then(|pem| fs::write(&copy, pem))
+            .map_err(|error| CliError::file(&copy, "cannot write", &error))?;
+        banner += &format!("    $ export {prefix}_CACERT={}\n", quoted(&copy.display().to_string()));
+    }
+    banner += &format!("\nUnseal Key: {}\nRoot Token: {}\n\n", STANDARD.encode(key.expose()), token.expose());
+    Ok(banner + "Development mode should NOT be used in production installations!\n")
+}

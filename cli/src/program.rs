@@ -1,0 +1,64 @@
+//! The name that the binary was called by. As `vault` or `bao` it stands in for those programs.
+
+use std::path::Path;
+
+use keyward_server::build::{API_VERSION, VERSION};
+
+/// Which program the caller expects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Program {
+    /// Any name but the other two.
+    Keyward,
+    /// `vault`.
+    Vault,
+    /// `bao`.
+    Bao,
+}
+
+impl Program {
+    /// Reads the name from the first argument, and redirects the commands that differ under it.
+    pub(crate) fn adopt(arguments: &mut [String]) -> Self {
+        let program = match arguments.first().and_then(|path| Path::new(path).file_name()?.to_str()) {
+            Some("vault") => Self::Vault,
+            Some("bao") => Self::Bao,
+            _ => return Self::Keyward,
+        };
+        if let Some(command) = arguments.get_mut(1) {
+            match command.as_str() {
+                "server" => *command = "vault-server".into(),
+                "-v" | "--version" => *command = "version".into(),
+                _ => {}
+            }
+        }
+        program
+    }
+
+    /// The prefixes of its variables, the strongest first. A script that sets `VAULT_ADDR` for `vault` must not reach the
+    /// server that the user's `KEYWARD_ADDR` names.
+    pub(crate) fn prefixes(self) -> &'static [&'static str] {
+        match self {
+            Self::Keyward => &["KEYWARD_", "BAO_", "VAULT_"],
+            Self::Bao => &["BAO_", "VAULT_"],
+            Self::Vault => &["VAULT_"],
+        }
+    }
+
+    /// The token files in the home directory that it reads, in this order. It writes the first.
+    pub(crate) fn token_files(self) -> &'static [&'static str] {
+        if self == Self::Keyward { &[".keyward-token", ".vault-token"] } else { &[".vault-token"] }
+    }
+
+    /// The product's name, as scripts look for it.
+    pub(crate) fn product(self) -> &'static str {
+        match self {
+            Self::Keyward => "Keyward",
+            Self::Vault => "Vault",
+            Self::Bao => "OpenBao",
+        }
+    }
+
+    /// Scripts take the second word for the version, and choose features by it.
+    pub(crate) fn compatible_version(self) -> String {
+        format!("{} v{API_VERSION} (Keyward {VERSION})", self.product())
+    }
+}

@@ -1,0 +1,50 @@
+//! The configuration files of Vault's server have the syntax of policies. This reads one into a flat list.
+
+use super::node::{Item, Value};
+use super::{Origin, items};
+
+/// Longest name of a setting, with its blocks. It bounds what the names take that are repeated for each value.
+const NAME_BYTES_MAX: usize = 256;
+
+/// One value of a configuration. It may be a credential, so this does not print.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Setting {
+    /// The number of the top-level item that holds it. It tells repeated blocks apart.
+    pub block: usize,
+    /// Blocks, labels and key, joined by dots: `listener.tcp.address`.
+    pub name: String,
+    /// The value as text; empty for an empty block. A list gives one setting for each element.
+    pub value: String,
+}
+
+/// Reads HCL or JSON, within the limits of a policy.
+///
+/// # Errors
+/// What is wrong, and where.
+pub fn settings(text: &str) -> Result<Vec<Setting>, String> {
+    let mut found = Vec::new();
+    for (block, Item { keys, value, .. }) in items(text, Origin::New)?.into_iter().enumerate() {
+        flatten(block, &keys.join("."), value.value, &mut found)?;
+    }
+    Ok(found)
+}
+
+fn flatten(block: usize, name: &str, value: Value, found: &mut Vec<Setting>) -> Result<(), String> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(format!("the name of a setting is longer than {NAME_BYTES_MAX} bytes"));
+    }
+    let value = match value {
+        Value::Text(text) | Value::Number(text) | Value::Float(text) => text,
+        Value::Bool(is_on) => is_on.to_string(),
+        Value::Null => return Ok(()),
+        Value::Object(items) if items.is_empty() => String::new(),
+        Value::Object(items) => {
+            let inner =
+                |item: Item| flatten(block, &format!("{name}.{}", item.keys.join(".")), item.value.value, found);
+            return items.into_iter().try_for_each(inner);
+        }
+        Value::List(nodes) => return nodes.into_iter().try_for_each(|node| flatten(block, name, node.value, found)),
+    };
+    found.push(Setting { block, name: name.to_owned(), value });
+    Ok(())
+}
