@@ -3,6 +3,8 @@
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -88,8 +90,9 @@ pub(super) fn key_file(
     if let Some(name) = input::stand_in("key file") {
         return Ok(name);
     }
-    let local = || session.env.local_server_at(client.base())?.key_file;
-    let path = given.map(Path::to_owned).or_else(local).ok_or_else(|| {
+    let local = session.env.local_server_at(client.base()).filter(|_| given.is_none()).unwrap_or_default();
+    let is_service = local.is_service();
+    let path = given.map(Path::to_owned).or(local.key_file).ok_or_else(|| {
         CliError::Server(
             "this server is opened by its key file, and which file that is is not known here\n\
              run this on the server's machine, as a user who can read the file, with -key-file=FILE; unless seal.key_file says \
@@ -99,6 +102,10 @@ pub(super) fn key_file(
     })?;
     let name = path.display().to_string();
     let text = input::document(&name)?;
+    // The service's user can put a link there: root must not send it the content of other files.
+    if is_service && !STANDARD.decode(text.trim()).map(Zeroizing::new).is_ok_and(|key| key.len() == 32) {
+        return Err(CliError::Local(format!("{name}: not a key: one line of base64 that holds 32 bytes is expected")));
+    }
     Ok(Zeroizing::new(text.trim().to_owned()))
 }
 
