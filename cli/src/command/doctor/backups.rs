@@ -13,7 +13,7 @@ const PAGE: &str = "scheduled-backups";
 pub(super) fn check(status: &Value, report: &mut Report) {
     if status.is_object() {
         backup(status, report);
-        rehearsal(&status["last_rehearsal"], report);
+        rehearsal(status, report);
     }
 }
 
@@ -42,8 +42,10 @@ fn backup(status: &Value, report: &mut Report) {
     }
 }
 
-fn rehearsal(last: &Value, report: &mut Report) {
-    let (why, fix) = ("only a restore shows that the backups and their key work", "keyward operator rehearse");
+fn rehearsal(status: &Value, report: &mut Report) {
+    let (last, why) = (&status["last_rehearsal"], "only a restore shows that the backups and their key work");
+    let fix =
+        if status["schedule"].is_null() { "keyward operator rehearse BACKUP" } else { "keyward operator rehearse" };
     let Some(age_s) = last["age_s"].as_u64() else {
         report.warn(Check::Rehearsal, "no restore was rehearsed", why, fix).see(PAGE);
         return;
