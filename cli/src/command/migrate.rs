@@ -151,20 +151,20 @@ fn conclude(session: &mut Session, step: &str, mount: &str, state: &Value) -> Re
     let is = |wanted: &str| state["state"] == wanted;
     let text = match step {
         "copy" if is("copied") => format!(
-            "{secrets} secrets with {versions} versions of {mount}/ are here, {} of them copied just now\nnext: keyward migrate verify {mount}",
+            "{mount}/ is copied; secrets: {secrets}, versions: {versions}, secrets new or changed: {}\nnext: keyward migrate verify {mount}",
             count("copied")
         ),
         "verify" if is("verified") && more == 0 => format!(
-            "all {secrets} secrets of {mount}/ are here as they are in the store\nnext: keyward migrate switch {mount}"
+            "the copy of {mount}/ equals the store; secrets compared: {secrets}\nnext: keyward migrate switch {mount}"
         ),
         "verify" if is("verified") => {
             session.output.hint(&format!(
-                "{more} of {secrets} secrets are not as they are in the store\nnext: keyward migrate copy {mount}"
+                "secrets that differ from the store: {more} of {secrets}\nnext: keyward migrate copy {mount}"
             ));
             return Err(CliError::Quiet(DIFFERENT));
         }
         "switch" if is("switched") => format!(
-            "{mount}/ answers from here now, with {secrets} secrets\nnext: keyward migrate finish {mount}, once it need not go back; until then: keyward migrate switch -back {mount}"
+            "{mount}/ answers from here now; secrets: {secrets}\nnext: keyward migrate finish {mount}, once it need not go back; until then: keyward migrate switch -back {mount}"
         ),
         "back" if is("copied") => {
             format!(
@@ -173,7 +173,7 @@ fn conclude(session: &mut Session, step: &str, mount: &str, state: &Value) -> Re
         }
         "back" if is("switched") => {
             session.output.hint(&format!(
-                "nothing was changed: {more} secrets stand in the way\nnext: settle them in the store, then keyward migrate switch -back {mount}"
+                "nothing was changed; secrets in the way: {more}\nnext: settle them in the store, then keyward migrate switch -back {mount}"
             ));
             return Err(CliError::Quiet(DIFFERENT));
         }
