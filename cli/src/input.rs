@@ -256,6 +256,11 @@ fn ask(prompt: &str) -> Text {
         .map_err(|error| CliError::Local(format!("cannot read from the terminal: {error}")))
 }
 
+/// A share without the label that it was printed with, such as `Unseal Key 1: `.
+pub(crate) fn unlabelled(line: &str) -> &str {
+    line.rsplit_once(": ").map_or(line, |(_, share)| share.trim_start())
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

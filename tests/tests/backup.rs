@@ -229,6 +229,14 @@ fn every_seal_opens_its_backup() {
 
         let mut new = Node::start(&folder, "new", seal, &old.token);
         says(&new.typing("operator restore a.snap", "another").unwrap_err(), &["does not open", needs]);
+        // Shares as they were printed.
+        let label = if seal == "passphrase" { "" } else { "Unseal Key 1: " };
+        let printed: Vec<_> = keys.lines().map(|line| format!("{label}{line}")).collect();
+        fs::write(folder.path().join("keys"), printed.join("\n")).unwrap();
+        new.keyward("operator restore -dry-run -key-file=keys a.snap").unwrap();
+        let with = seal.replace("key_file", "recovery");
+        old.keyward(&format!("operator seals check -with={with} -key-file=keys")).unwrap();
+
         new.typing("operator restore a.snap", &keys).unwrap();
         assert_eq!(get(&mut new.client(), "kept"), "old");
         new.crash();

@@ -69,6 +69,9 @@ fn the_files_of_a_server_are_checked_also_when_it_is_down() {
     has(&look(), "ok permissions:");
 
     // The server runs well, and would not start again.
+    assert!(!look().contains("wrong key"));
+    fs::write(&key, format!("{}A=\n", "k".repeat(42))).unwrap();
+    has(&look(), "its key file holds a wrong key");
     fs::remove_file(&key).unwrap();
     has(&look(), "fail seal: the key file");
 

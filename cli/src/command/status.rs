@@ -90,7 +90,7 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     if let Some(can_be_lost) = leader["can_be_lost"].as_u64().filter(|_| voters > 1) {
         row("Can Be Lost", &json!(format!("{can_be_lost} of {voters} nodes")));
     }
-    for (label, text) in backups::rows(&leader["backups"]) {
+    for (label, text) in backups::rows(&leader["backups"], status["paused"] == true) {
         row(label, &json!(text));
     }
     if let (Some(document), Some(leader)) = (document.as_object_mut(), leader.as_object()) {

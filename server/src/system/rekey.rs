@@ -7,9 +7,9 @@ mod begin;
 
 mod steps;
 
-use keyward_model::Id;
+use keyward_model::{Id, SecretBytes};
 use keyward_policy::Operation::{self, Delete, Read, Update};
-use keyward_state::seal::{SealName, Seals};
+use keyward_state::seal::{self, SealName, Seals};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
@@ -17,6 +17,7 @@ use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Told};
 use crate::core::refusal::Refusal;
 use crate::core::rekey::Rekey;
+use crate::key_file;
 use crate::peers::rows;
 
 /// The family.
@@ -119,7 +120,21 @@ fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(Answer::data(&json!({
         "seals": seals.names().into_iter().filter_map(shown).collect::<Value>(),
         "pending_key_files": pending.collect::<Value>(),
+        "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),
     })))
+}
+
+/// Whether this node's key file holds a key that its next start would refuse.
+fn has_wrong_key_file(context: &Context<'_>, seals: &Seals) -> Result<bool, Refusal> {
+    let (app, domain) = (&context.worker.app, context.keys()?.domain());
+    let mut own = seal::records(context.reader())?;
+    own.retain(|record| record.opens_at_start(app.cluster.node()));
+    if own.is_empty() || seals.awaits(app.cluster.node()) {
+        return Ok(false);
+    }
+    let Ok(Some(key)) = key_file::read(&app.config.key_file()) else { return Ok(false) };
+    let keys = [SecretBytes::new(key.expose().to_vec())];
+    Ok(own.iter().all(|record| record.unlock(domain, &keys).is_err()))
 }
 
 /// Id and name of each member.

@@ -79,6 +79,12 @@ fn seals(survey: &Survey, report: &mut Report) {
         let why = "if its key is lost, the data and all backups are lost";
         report.warn(Check::Seal, "there is only one seal", why, "keyward operator seals add recovery").see("keys");
     }
+    if let Some(name) = survey.seals["wrong_key_file"].as_str() {
+        let why = "the node will not start again until the right file is back, or a rekey enrols this one";
+        let fix =
+            format!("keyward operator rekey -seal=key_file -node={name} -with=recovery    # if the right file is lost");
+        report.fail(Check::Seal, "its key file holds a wrong key", why, &fix).on(Some(name)).see("keys");
+    }
     let list = |name: &str| survey.seals[name].as_array().into_iter().flatten();
     for name in list("pending_key_files") {
         let why = "a rekey is not finished until every node has its new key file";

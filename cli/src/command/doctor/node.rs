@@ -77,6 +77,9 @@ fn seal(node: &Node, report: &mut Report) {
         report.ok(Check::Seal, &format!("unsealed ({kind})"))
     } else {
         let how = match kind {
+            "keyfile" if seal["keyward_seals"].get(1).is_some() => {
+                "on its machine; if the key file is lost, add -with=recovery or another seal".to_owned()
+            }
             "keyfile" => "on its machine, as a user who can read the key file".to_owned(),
             "shamir" => format!("once for each share: {} of {} are entered", seal["progress"], seal["t"]),
             _ => "asks for the passphrase".to_owned(),

@@ -67,6 +67,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Rehearse) -> Result<(), Cli
         let asked = Instant::now();
         let by_key_file = manifest.seals.iter().any(|seal| seal.kind == SealKind::KeyFile.name());
         let own_key = own_key.filter(|path| by_key_file && open(path).is_ok());
+        if let (None, Some(path)) = (&arguments.key_file, &own_key) {
+            let path = path.display();
+            session
+                .output
+                .hint(&format!("Using the key file {path}. To try other keys: -key-file=FILE, or -key-file=-"));
+        }
         let keys = keys::ask(&manifest, arguments.key_file.as_deref().or(own_key.as_deref()));
         began += asked.elapsed();
         format::rehearse(file, folder.path(), &manifest.root_key(&keys?).map_err(failed)?).map_err(failed)

@@ -77,7 +77,7 @@ pub(crate) struct Proof {
     /// The present seal whose keys are entered
     #[arg(long, value_name = "SEAL")]
     with: Option<Seal>,
-    /// Authorise with this key file of a node
+    /// Authorise with this key file of a node; or, together with --with, a file with shares or the passphrase
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Only begin, and show the nonce for `keyward operator rekey -nonce`

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::output::{cell, duration};
 
 /// Labels and values; none if the server did not tell.
-pub(super) fn rows(status: &Value) -> Vec<(&'static str, String)> {
+pub(super) fn rows(status: &Value, is_paused: bool) -> Vec<(&'static str, String)> {
     if !status.is_object() {
         return Vec::new();
     }
@@ -16,7 +16,13 @@ pub(super) fn rows(status: &Value) -> Vec<(&'static str, String)> {
     });
     let mut rows = vec![("Last Backup", backup.unwrap_or_else(|| "never".into()))];
     rows.extend(part("schedule").map(|schedule| {
-        let next = if status["overdue"] == true { "OVERDUE".into() } else { cell(&schedule["next"]) };
+        let next = if is_paused {
+            "after `keyward operator resume`".into()
+        } else if status["overdue"] == true {
+            "OVERDUE".into()
+        } else {
+            cell(&schedule["next"])
+        };
         ("Next Backup", format!("{next}, to {}", cell(&schedule["destination"])))
     }));
     rows.extend(

@@ -53,7 +53,8 @@ pub(crate) fn ask(manifest: &Manifest, key_file: Option<&Path>) -> Result<Vec<Se
 /// Tries `line` as one more share or a key, then as a passphrase. Returns the keys once they open the backup.
 fn add(manifest: &Manifest, shares: &mut Vec<SecretBytes>, line: &str) -> Option<Vec<SecretBytes>> {
     let is_first = shares.is_empty();
-    let decoded = hex::decode(line).ok().or_else(|| STANDARD.decode(line).ok()).map(SecretBytes::new);
+    let text = input::unlabelled(line);
+    let decoded = hex::decode(text).ok().or_else(|| STANDARD.decode(text).ok()).map(SecretBytes::new);
     if let Some(share) = decoded.filter(|new| shares.iter().all(|share| share.expose() != new.expose())) {
         shares.push(share);
         if manifest.root_key(shares).is_ok() {

@@ -1,6 +1,7 @@
 //! The client's side of a change of seals: begin, enter the present keys, show the new shares, enter those again.
 
 use std::io::{self, IsTerminal as _};
+use std::path::Path;
 
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -17,6 +18,8 @@ use crate::output::{Format, cell};
 const INIT: &str = "sys/rekey/init";
 const UPDATE: &str = "sys/rekey/update";
 const VERIFY: &str = "sys/rekey/verify";
+/// What a verification asks for.
+const NEW_SHARE: &str = "new share";
 
 type Keys = Vec<Zeroizing<String>>;
 
@@ -55,7 +58,7 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
     if answer["verification_required"] != true || !input::is_attended() {
         return Ok(());
     }
-    let keys = read_keys(session, client, "new share", begun["t"].as_u64().unwrap_or(1), proof)?;
+    let keys = read_keys(session, client, NEW_SHARE, begun["t"].as_u64().unwrap_or(1), proof)?;
     let answer = send(session, client, VERIFY, &answer["verification_nonce"], &keys)?;
     report(session, client, &begun, &answer)
 }
@@ -71,7 +74,7 @@ pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rek
         ));
     }
     let (path, what) =
-        if arguments.verify { (VERIFY, "new share".into()) } else { (UPDATE, cell(&running["keyward_key"])) };
+        if arguments.verify { (VERIFY, NEW_SHARE.into()) } else { (UPDATE, cell(&running["keyward_key"])) };
     if input::is_attended() {
         session.output.hint(&format!("This key agrees to: {}", cell(&running["keyward_change"])));
     }
@@ -115,22 +118,26 @@ pub(super) fn show(session: &mut Session, status: &Value) -> Result<(), CliError
     session.output.rows(status, &["Key", "Value"], &rows.collect::<Vec<_>>())
 }
 
-/// The key file, `count` keys from the terminal, or all lines of standard input.
+/// The key file, `count` keys from the terminal, or all lines of `-key-file` or of standard input.
 fn read_keys(session: &Session, client: &Client, what: &str, count: u64, proof: &Proof) -> Result<Keys, CliError> {
     if what == Seal::KeyFile.key() {
         return Ok(vec![key_file(session, client, proof.key_file.as_deref())?]);
     }
-    if io::stdin().is_terminal() || input::stand_in(what).is_some() {
+    let file = proof.key_file.as_deref().filter(|_| what != NEW_SHARE);
+    if (file.is_none() && io::stdin().is_terminal()) || input::stand_in(what).is_some() {
         let prompt = |number| if count == 1 { what.to_owned() } else { format!("{what} {number} of {count}") };
         return (1..=count).map(|number| input::secret(&prompt(number))).collect();
     }
-    let text = input::document("-")?;
+    let text = input::document(&file.map_or("-".into(), Path::to_string_lossy))?;
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    // A share may still have the label that it was printed with.
     let labelled = what != Seal::Passphrase.key();
-    let keys = lines.map(|line| line.rsplit_once(": ").filter(|_| labelled).map_or(line, |(_, share)| share));
+    let keys = lines.map(|line| if labelled { input::unlabelled(line) } else { line });
     let keys: Keys = keys.map(|key| Zeroizing::new(key.to_owned())).collect();
-    if keys.is_empty() { Err(CliError::Usage(format!("nothing was given for the {what}"))) } else { Ok(keys) }
+    if keys.is_empty() {
+        let other = if what == NEW_SHARE { "" } else { "; -with=SEAL selects the keys of another seal" };
+        return Err(CliError::Usage(format!("nothing was given for the {what}{other}")));
+    }
+    Ok(keys)
 }
 
 /// Sends keys until the phase is complete; gives the last answer.
