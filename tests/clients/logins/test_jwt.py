@@ -132,6 +132,25 @@ class Jwt(Case):
         self.node.root.delete(f"identity/group-alias/id/{alias['data']['id']}")
         self.assertFalse(self.reads(first))
 
+    def test_groups_go_with_the_alias_that_they_came_by(self):
+        self.role(groups_claim="groups", token_policies="")
+        root, write = self.node.root, self.node.write
+        group = write("identity/group", name="pay", type="external", policies="app")["data"]["id"]
+        write("identity/group-alias", name="pay", mount_accessor=self.accessor, canonical_id=group)
+        members = lambda: root.read(f"identity/group/id/{group}")["data"]["member_entity_ids"] or []
+        log_in = lambda: self.login(groups="pay").json()["auth"]["entity_id"]
+        merged, other = (write("identity/entity", name=name)["data"]["id"] for name in ("merged", "moved-to"))
+        write("identity/entity/merge", from_entity_ids=[log_in()], to_entity_id=merged)
+        self.assertEqual(members(), [merged])
+        alias = "identity/entity-alias/id/" + root.read(f"identity/entity/id/{merged}")["data"]["aliases"][0]["id"]
+        write(alias, canonical_id=other)
+        self.assertEqual(members(), [])
+        self.assertEqual([log_in()], members())
+        root.delete(alias)
+        self.assertEqual(members(), [])
+        root.delete(f"identity/entity/id/{log_in()}")
+        self.assertEqual(members(), [])
+
     def test_templates_see_the_claims_of_their_own_login(self):
         path = "secret/data/{{identity.entity.aliases.%s.metadata.stage}}" % self.accessor
         self.node.write("sys/policies/acl/stage", policy='path "%s" { capabilities = ["read"] }' % path)

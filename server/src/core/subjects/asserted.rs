@@ -20,6 +20,11 @@ pub struct Asserted {
     pub groups: Vec<String>,
 }
 
+/// Takes the entity of an alias out of the groups that its issuer named. Without the alias, no log-in would correct them.
+pub(super) fn withdraw(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
+    Asserted::default().set_groups(draft, alias.place.mount, alias.entity).map(drop)
+}
+
 impl Asserted {
     /// Updates the entity that was admitted as `name`, and gives its identity afterwards. Writes nothing if nothing differs.
     ///

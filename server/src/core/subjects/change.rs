@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::records::{Alias, Entity, Group, GroupAlias, GroupKind, Place};
 use super::rows::{self, Named, Rows as _};
-use super::{FORMAT, above, merge, rules};
+use super::{FORMAT, above, asserted, merge, rules};
 use crate::core::formats;
 use crate::core::refusal::Refusal;
 
@@ -60,17 +60,24 @@ pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     if others.iter().any(|other| other.id != alias.id && other.place.mount == alias.place.mount) {
         return Err(Refusal::malformed("Alias already exists for requested entity and mount accessor"));
     }
-    let before = rows::alias(draft, alias.id)?.map(|before| place(draft, Named::Aliases, &before.place));
+    let before = rows::alias(draft, alias.id)?;
+    if let Some(moved) =
+        before.as_ref().filter(|old| (old.entity, old.place.mount) != (alias.entity, alias.place.mount))
+    {
+        asserted::withdraw(draft, moved)?;
+    }
+    let before = before.map(|before| place(draft, Named::Aliases, &before.place));
     let now = place(draft, Named::Aliases, &alias.place);
     point(draft, before, &now, &[alias.entity, alias.id], "another alias has this name and mount accessor")?;
     put(draft, rows::ALIASES, alias.id, alias.entity, alias)
 }
 
-/// Removes an alias.
+/// Removes an alias, and the memberships that came by it.
 ///
 /// # Errors
 /// A row cannot be read.
 pub fn remove_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
+    asserted::withdraw(draft, alias)?;
     let name = place(draft, Named::Aliases, &alias.place);
     draft.remove(Table::Subjects, &name)?;
     Ok(draft.remove(Table::Subjects, &rows::key(rows::ALIASES, alias.id))?)
@@ -226,13 +233,15 @@ pub fn merge_entities(draft: &mut Draft<'_>, mut to: Entity, from: &[Entity], ke
     for alias in &dropped {
         remove_alias(draft, alias)?;
     }
-    for alias in &kept {
-        put_alias(draft, alias)?;
-    }
     for entity in from {
         for group in rows::belongings(draft, entity.id)?.groups {
             put_member(draft, rows::ENTITY_MEMBERS, group, to.id)?;
         }
+    }
+    for alias in &kept {
+        put_alias(draft, alias)?;
+    }
+    for entity in from {
         remove_entity(draft, entity.id)?;
         to.merged.push(entity.id);
         to.merged.extend(&entity.merged);
