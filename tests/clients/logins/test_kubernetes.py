@@ -131,6 +131,11 @@ class Kubernetes(Case):
         self.assertFalse(waiting.done())
         self.refused(waiting.result(), "/tokenreviews: ", 403)
 
+    def test_a_review_asks_about_few_audiences(self):
+        self.node.write(f"{self.at}/role/web", audience="")
+        self.token(self.login(account(audiences=[f"a{number}" for number in range(32)])))
+        self.denied(account(audiences=[f"a{number}" for number in range(33)]), "more than 32 audiences")
+
     def test_namespace_selector(self):
         for selector in ('{"matchLabels":{"team":"pay-eu"}}', "matchLabels:\r\n  team: pay-eu\r\n"):
             self.node.write(f"{self.at}/role/web", bound_service_account_namespace_selector=selector)

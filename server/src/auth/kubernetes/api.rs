@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     /// The user that the API server knows `token` as, for one of these audiences; with none, for its own.
-    pub(super) async fn review(&self, token: &str, audiences: &[&str]) -> Result<Value, String> {
+    pub(super) async fn review(&self, token: &str, audiences: &[String]) -> Result<Value, String> {
         let spec = json!({ "token": token, "audiences": audiences });
         let body = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec });
         let body = ("application/json", SecretBytes::new(body.to_string().into_bytes()));
@@ -91,7 +91,7 @@ impl Cluster {
             return Err(format!("the API server does not accept the token: {}", quoted(error)));
         }
         let mut confirmed = status["audiences"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        if !audiences.is_empty() && !confirmed.any(|audience| audiences.contains(&audience)) {
+        if !audiences.is_empty() && !confirmed.any(|audience| audiences.iter().any(|asked| asked == audience)) {
             return Err(format!("the API server confirms none of the audiences {}", quoted(audiences)));
         }
         Ok(status["user"].clone())

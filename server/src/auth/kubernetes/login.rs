@@ -15,6 +15,9 @@ use crate::core::login::{Claim, Who, causes};
 use crate::core::refusal::Refusal;
 use crate::core::subjects::asserted::Asserted;
 
+/// Audiences that a TokenReview asks about.
+const AUDIENCES_MAX: usize = 32;
+
 /// The service account that a token names.
 struct Account {
     namespace: String,
@@ -88,6 +91,12 @@ async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str)
             "" => claims.texts("aud")?.unwrap_or_default(),
             audience => vec![audience],
         };
+        if audiences.len() > AUDIENCES_MAX {
+            return Err(format!("the token names more than {AUDIENCES_MAX} audiences"));
+        }
+        let audiences: Vec<String> = audiences.into_iter().map(str::to_owned).collect();
+        // Anybody can send these claims, and parsed they can take a hundred times their size: they must not wait in memory.
+        drop(claims);
         let user = cluster.review(token, &audiences).await?;
         if user["username"] != format!("system:serviceaccount:{namespace}:{name}") || user["uid"] != *uid {
             return Err(format!("the API server knows the token as another user: {}", quoted(&user["username"])));
