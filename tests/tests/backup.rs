@@ -266,6 +266,10 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
     let rekeyed = old.client().put("sys/rekey/update", &json!({ "nonce": nonce, "key": first.trim() })).expect(200);
     let second = lines(&rekeyed.json()["keys"]);
     old.keyward("operator backup rekeyed.snap").unwrap();
+    let unlucky = Node::start(&folder, "unlucky", "shamir", &old.token);
+    unlucky.keyward("operator restore -unseal-later rekeyed.snap").unwrap();
+    unlucky.typing("operator unseal -with=previous", &first).unwrap();
+    assert_eq!(unlucky.kept(), "old");
     old.typing("operator seals add key_file", &second).unwrap();
     let seals = |node: &Node<'_>| node.server.seal_status()["keyward_seals"].take();
     let both = json!(["keyfile", "shamir"]);

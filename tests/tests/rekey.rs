@@ -237,6 +237,10 @@ fn a_node_starts_at_every_step_of_replacing_its_key_file() {
     crash(&mut cluster, 0);
     assert!(!is_sealed(&cluster, 0));
     await_pending(&cluster, 0, &["node0"]);
+    // A restore would cancel the change, and the new key would open nothing.
+    operator(&cluster, 0, "backup a.snap", NO_KEYS).unwrap();
+    let refused = operator(&cluster, 0, "raft snapshot restore a.snap", NO_KEYS).unwrap_err();
+    assert!(refused.contains("is unfinished"), "{refused}");
 
     // The new key is written, and its record is not stored.
     cluster.kill(0);

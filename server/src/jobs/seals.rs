@@ -53,7 +53,11 @@ async fn turn(worker: &Worker, memory: &mut Memory) -> Result<(), Refusal> {
     memory.previous = previous.map(|record| {
         seen.filter(|(wrapped, _)| *wrapped == record.wrapped).unwrap_or((record.wrapped.clone(), Instant::now()))
     });
-    let expired = previous.filter(|_| memory.previous.as_ref().is_some_and(|seen| seen.1.elapsed() >= PREVIOUS_KEPT));
+    let kept = memory.previous.as_ref().map(|seen| seen.1.elapsed()).unwrap_or_default();
+    // Held until the write, so that no rekey is authorised in between.
+    let rekey = app.rekeying.lock(&app.barrier).await;
+    let authorised_by = rekey.as_ref().filter(|rekey| rekey.verification.is_some()).map(|rekey| rekey.change.with);
+    let expired = previous.filter(|_| previous_ends(kept, authorised_by));
     if expired.is_none() && !seals.has_rollout() {
         return Ok(());
     }
@@ -68,4 +72,22 @@ async fn turn(worker: &Worker, memory: &mut Memory) -> Result<(), Refusal> {
         })?)
     };
     worker.write(&key_files::facts(worker, "seal").into(), decide).await.map(drop)
+}
+
+/// Whether previous shares end now. They outlast a rekey that they authorised: until it is verified, nobody may have other keys.
+fn previous_ends(kept: Duration, authorised_by: Option<SealName>) -> bool {
+    kept >= PREVIOUS_KEPT && authorised_by != Some(SealName::Previous)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn previous_shares_outlast_the_rekey_that_they_authorised() {
+        assert!(!previous_ends(PREVIOUS_KEPT / 2, None));
+        assert!(previous_ends(PREVIOUS_KEPT, None));
+        assert!(previous_ends(PREVIOUS_KEPT, Some(SealName::Recovery)));
+        assert!(!previous_ends(PREVIOUS_KEPT * 2, Some(SealName::Previous)));
+    }
 }

@@ -168,6 +168,12 @@ fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prep
     if let Some(present) = present {
         // The present seals stay: those of the backup may have been replaced for a reason, and their keys discarded.
         let (keys, seals) = (unpacked.open(&present.root)?, Seals::load(&app.store.reader().map_err(storage)?)?);
+        if seals.has_rollout() {
+            return Err(Refusal::malformed(
+                "a change of the key file is unfinished; nothing was changed\n\
+                 finish it first: `keyward operator seals list` and the server's log say what it waits for",
+            ));
+        }
         seal::restore::keep(&unpacked.store, &keys.keyring, &seals)?;
         return Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file: false });
     }
