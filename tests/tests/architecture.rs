@@ -18,6 +18,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("policy/cedar", &["model"]),
     ("audit", &["model", "crypto"]),
     ("providers", &["model"]),
+    ("providers/snapshot", &["model", "crypto"]),
     ("server/wire", &["model", "policy"]),
     ("server/kv", &["model", "wire"]),
     ("server/state", &["model", "crypto", "storage", "raft"]),
@@ -25,10 +26,23 @@ const ARROWS: &[(&str, &[&str])] = &[
         "server",
         &["model", "crypto", "dpop", "storage", "raft", "policy", "cedar", "audit", "providers", "state", "wire", "kv"],
     ),
-    ("cli", &["server", "wire", "audit", "policy", "cedar", "model", "crypto", "dpop"]),
+    ("cli", &["server", "wire", "audit", "policy", "cedar", "model", "crypto", "dpop", "snapshot"]),
     (
         "tests",
-        &["model", "crypto", "dpop", "storage", "raft", "policy", "cedar", "audit", "providers", "wire", "server"],
+        &[
+            "model",
+            "crypto",
+            "dpop",
+            "storage",
+            "raft",
+            "policy",
+            "cedar",
+            "audit",
+            "providers",
+            "snapshot",
+            "wire",
+            "server",
+        ],
     ),
 ];
 /// The rooms of the server from the bottom to the top, each a folder of `server/src`; those of one line may not know each other.

@@ -1,0 +1,96 @@
+//! From a stored value to its plaintext: AES-256-GCM under the key of its term, and then maybe gzip or snappy.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use aes_gcm::aead::AeadInOut as _;
+use aes_gcm::{Aes256Gcm, KeyInit as _, Nonce, Tag};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_model::{Secret, SecretBytes};
+
+use crate::Error;
+use crate::json::Json;
+use crate::spool::ENTRY_BYTES_MAX;
+
+/// The entry that the root key opens.
+pub(crate) const KEYRING: &str = "core/keyring";
+
+/// The keys of all terms.
+pub(crate) struct Keyring(BTreeMap<u64, Aes256Gcm>);
+
+impl Keyring {
+    /// `None` if `root` is not its key.
+    pub(crate) fn unseal(root: &Secret<[u8; 32]>, sealed: &[u8]) -> Result<Option<Self>, Error> {
+        let (_, body, bound_to) = parts(KEYRING, sealed)?;
+        let Some(plaintext) = decrypt(root, body, bound_to) else { return Ok(None) };
+        let mut keys = BTreeMap::new();
+        for stored in Json::parse(plaintext.expose())?.take_objects("Keys")? {
+            let key =
+                stored.secret("Value")?.and_then(|text| key(text.expose())).ok_or_else(|| Error::field("Value"))?;
+            keys.insert(stored.count("Term")?, Aes256Gcm::new(key.expose().into()));
+        }
+        Ok(Some(Self(keys)))
+    }
+
+    /// The plaintext of the entry at `path`.
+    pub(crate) fn open(&self, path: &str, sealed: &[u8]) -> Result<SecretBytes, Error> {
+        let (term, body, bound_to) = parts(path, sealed)?;
+        let cipher =
+            self.0.get(&term.into()).ok_or_else(|| Error::entry("is encrypted with a key that the keyring lacks"))?;
+        let value = decrypt_with(cipher, body, bound_to)
+            .ok_or_else(|| Error::entry("does not decrypt: it was changed or moved"))?;
+        // The letter alone could be the beginning of a text.
+        match value.expose().as_slice() {
+            [b'G', packed @ ..] if packed.starts_with(b"\x1f\x8b") => unpack(flate2::bufread::GzDecoder::new(packed)),
+            [b'S', packed @ ..] if packed.starts_with(b"\xff\x06\0\0sNaPpY") => {
+                unpack(snap::read::FrameDecoder::new(packed))
+            }
+            _ => Ok(value),
+        }
+    }
+}
+
+/// A key in base64.
+pub(crate) fn key(text: &str) -> Option<Secret<[u8; 32]>> {
+    let bytes = Secret::new(STANDARD.decode(text).ok()?);
+    bytes.expose().as_slice().try_into().ok().map(Secret::new)
+}
+
+/// Opens nonce, ciphertext and tag.
+pub(crate) fn decrypt(key: &Secret<[u8; 32]>, body: &[u8], bound_to: &[u8]) -> Option<SecretBytes> {
+    decrypt_with(&Aes256Gcm::new(key.expose().into()), body, bound_to)
+}
+
+fn decrypt_with(cipher: &Aes256Gcm, body: &[u8], bound_to: &[u8]) -> Option<SecretBytes> {
+    let (nonce, rest) = body.split_first_chunk::<12>()?;
+    let (text, tag) = rest.split_last_chunk::<16>()?;
+    let mut value = Secret::new(text.to_vec());
+    cipher
+        .decrypt_inout_detached(
+            &Nonce::from(*nonce),
+            bound_to,
+            value.expose_mut().as_mut_slice().into(),
+            &Tag::from(*tag),
+        )
+        .ok()?;
+    Some(value)
+}
+
+/// The term of a value, its body, and its associated data.
+fn parts<'a>(path: &'a str, sealed: &'a [u8]) -> Result<(u32, &'a [u8], &'a [u8]), Error> {
+    match sealed.split_first_chunk() {
+        Some((term, [1, body @ ..])) => Ok((u32::from_be_bytes(*term), body, b"")),
+        Some((term, [2, body @ ..])) => Ok((u32::from_be_bytes(*term), body, path.as_bytes())),
+        _ => Err(Error::entry("is not encrypted in a way that Vault knows")),
+    }
+}
+
+fn unpack(packed: impl Read) -> Result<SecretBytes, Error> {
+    let mut value = Secret::new(Vec::new());
+    match packed.take(ENTRY_BYTES_MAX + 1).read_to_end(value.expose_mut()) {
+        Ok(length) if length as u64 <= ENTRY_BYTES_MAX => Ok(value),
+        Ok(_) => Err(Error::entry(format!("decompresses to more than {ENTRY_BYTES_MAX} bytes"))),
+        Err(_) => Err(Error::entry("cannot be decompressed")),
+    }
+}

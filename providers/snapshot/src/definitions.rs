@@ -1,0 +1,330 @@
+//! Roles, users and settings of log-in methods, turned from the stored form into the one that the API takes.
+//!
+//! The fields of a [`Shape`] are always in the body, so that writing it over an earlier one takes back what was removed.
+//! Any other stored field is in the body when it is set: a restriction of a release that we do not know is not dropped.
+
+use keyward_model::SecretBytes;
+use serde_json::Value;
+
+use self::Kind::{Flag, Number, Object, Seconds, Text, TextOr, Texts};
+use crate::json::Json;
+use crate::{Error, Items, Mount, Snapshot};
+
+/// What to write, and where, to make the same thing through Vault's API.
+#[derive(Debug)]
+pub struct Definition {
+    /// Below the mount: `config`, `role/NAME`, `certs/NAME`, `users/NAME`, or `roles/NAME` of `auth/token/`.
+    pub path: String,
+    /// A JSON object with sorted names. It may hold secrets, such as `oidc_client_secret`.
+    ///
+    /// It has every stored field that is set, also one that Keyward does not know: who ignores a field may drop a restriction.
+    pub body: SecretBytes,
+}
+
+impl Snapshot {
+    /// `config` and then the roles or certificates of a `jwt`, `oidc`, `kubernetes` or `cert` mount; the roles of `token`.
+    ///
+    /// Nothing for another type. Those of [`Snapshot::approles`] and [`Snapshot::users`] come with their credentials, and
+    /// a `cert` mount has [`Snapshot::crls`] besides.
+    pub fn definitions(&self, mount: &Mount) -> Items<'_, Definition> {
+        let folder = &mount.folder;
+        let (config, roles, shape) = match mount.kind.as_str() {
+            "jwt" | "oidc" => (Some(&JWT_CONFIG), format!("{folder}role/"), &JWT_ROLE),
+            "kubernetes" => (Some(&KUBERNETES_CONFIG), format!("{folder}role/"), &KUBERNETES_ROLE),
+            "cert" => (Some(&CERT_CONFIG), format!("{folder}cert/"), &CERT),
+            "token" => (None, "sys/token/roles/".to_owned(), &TOKEN_ROLE),
+            _ => return Box::new(std::iter::empty()),
+        };
+        let config = config.and_then(|shape| {
+            self.store.json(&format!("{folder}config"), |stored| shape.definition("", stored)).transpose()
+        });
+        Box::new(config.into_iter().chain(self.store.objects(&roles, |name, stored| shape.definition(name, stored))))
+    }
+}
+
+/// How one kind of entry is stored. All names are in snake case; stored ones are turned into that first.
+pub(crate) struct Shape {
+    /// The API's path before the name.
+    path: &'static str,
+    /// The fields that every release has, or whose default is not zero.
+    fields: &'static [&'static [(&'static str, Kind)]],
+    /// A stored name, and the API's.
+    renamed: &'static [(&'static str, &'static str)],
+    /// Stored for the server's own use, or handed out beside the definition.
+    private: &'static [&'static str],
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Text,
+    /// A text that Vault reads as this where it is empty.
+    TextOr(&'static str),
+    Texts,
+    Flag,
+    Number,
+    Seconds,
+    Object,
+    /// The type of tokens, which Vault reads as this where it is `default`.
+    TokenType(&'static str),
+}
+
+/// Deprecated fields of roles, and their successors. One counts where its successor is not set.
+const DEPRECATED: &[(&str, &str)] = &[
+    ("policies", "token_policies"),
+    ("ttl", "token_ttl"),
+    ("max_ttl", "token_max_ttl"),
+    ("explicit_max_ttl", "token_explicit_max_ttl"),
+    ("period", "token_period"),
+    ("num_uses", "token_num_uses"),
+    ("bound_cidrs", "token_bound_cidrs"),
+];
+/// Durations among the fields that are in a body only when they are set.
+const RARE_DURATIONS: &[&str] = &["ocsp_this_update_max_age"];
+
+/// What all roles say about their tokens.
+const TOKEN: &[(&str, Kind)] = &[
+    ("token_bound_cidrs", Texts),
+    ("token_explicit_max_ttl", Seconds),
+    ("token_no_default_policy", Flag),
+    ("token_num_uses", Number),
+    ("token_period", Seconds),
+];
+/// What roles of log-in methods say besides.
+const LOGIN: &[(&str, Kind)] = &[
+    ("token_max_ttl", Seconds),
+    ("token_policies", Texts),
+    ("token_ttl", Seconds),
+    ("token_type", Kind::TokenType("default")),
+];
+
+const TOKEN_ROLE: Shape = Shape {
+    path: "roles/",
+    fields: &[
+        TOKEN,
+        &[("allowed_policies", Texts), ("allowed_policies_glob", Texts), ("allowed_entity_aliases", Texts)],
+        &[("disallowed_policies", Texts), ("disallowed_policies_glob", Texts)],
+        &[
+            ("orphan", Flag),
+            ("path_suffix", Text),
+            ("renewable", Flag),
+            ("token_type", Kind::TokenType("default-service")),
+        ],
+    ],
+    renamed: &[],
+    private: &["name"],
+};
+
+pub(crate) const APPROLE: Shape = Shape {
+    path: "role/",
+    fields: &[
+        TOKEN,
+        LOGIN,
+        &[
+            ("bind_secret_id", Flag),
+            ("secret_id_bound_cidrs", Texts),
+            ("secret_id_num_uses", Number),
+            ("secret_id_ttl", Seconds),
+        ],
+    ],
+    renamed: &[("bound_cidr_list", "secret_id_bound_cidrs"), ("bound_cidr_list_list", "secret_id_bound_cidrs")],
+    private: &["role_id", "hmac_key", "lower_case_role_name", "secret_id_prefix"],
+};
+
+pub(crate) const USER: Shape =
+    Shape { path: "users/", fields: &[TOKEN, LOGIN], renamed: &[], private: &["password", "password_hash"] };
+
+const JWT_CONFIG: Shape = Shape {
+    path: "config",
+    fields: &[
+        &[("bound_issuer", Text), ("default_role", Text), ("namespace_in_state", Flag)],
+        &[("jwks_url", Text), ("jwks_ca_pem", Text), ("jwt_supported_algs", Texts), ("jwt_validation_pubkeys", Texts)],
+        &[
+            ("oidc_discovery_url", Text),
+            ("oidc_discovery_ca_pem", Text),
+            ("oidc_client_id", Text),
+            ("oidc_client_secret", Text),
+        ],
+        &[("oidc_response_mode", Text), ("oidc_response_types", Texts)],
+    ],
+    renamed: &[],
+    private: &[],
+};
+
+const JWT_ROLE: Shape = Shape {
+    path: "role/",
+    fields: &[
+        TOKEN,
+        LOGIN,
+        &[
+            ("role_type", TextOr("jwt")),
+            ("user_claim", Text),
+            ("user_claim_json_pointer", Flag),
+            ("groups_claim", Text),
+        ],
+        &[
+            ("bound_audiences", Texts),
+            ("bound_subject", Text),
+            ("bound_claims", Object),
+            ("bound_claims_type", TextOr("string")),
+        ],
+        &[
+            ("claim_mappings", Object),
+            ("clock_skew_leeway", Seconds),
+            ("expiration_leeway", Seconds),
+            ("not_before_leeway", Seconds),
+        ],
+        &[
+            ("allowed_redirect_uris", Texts),
+            ("oidc_scopes", Texts),
+            ("max_age", Seconds),
+            ("verbose_oidc_logging", Flag),
+        ],
+    ],
+    renamed: &[],
+    private: &[],
+};
+
+const KUBERNETES_CONFIG: Shape = Shape {
+    path: "config",
+    fields: &[
+        &[("kubernetes_host", Text), ("kubernetes_ca_cert", Text), ("token_reviewer_jwt", Text), ("pem_keys", Texts)],
+        &[("issuer", Text), ("disable_iss_validation", Flag), ("disable_local_ca_jwt", Flag)],
+    ],
+    renamed: &[("host", "kubernetes_host"), ("ca_cert", "kubernetes_ca_cert")],
+    private: &[],
+};
+
+const KUBERNETES_ROLE: Shape = Shape {
+    path: "role/",
+    fields: &[
+        TOKEN,
+        LOGIN,
+        &[("bound_service_account_names", Texts), ("bound_service_account_namespaces", Texts)],
+        &[
+            ("bound_service_account_namespace_selector", Text),
+            ("audience", Text),
+            ("alias_name_source", TextOr("serviceaccount_uid")),
+        ],
+    ],
+    renamed: &[],
+    private: &[],
+};
+
+const CERT_CONFIG: Shape = Shape {
+    path: "config",
+    fields: &[&[("disable_binding", Flag), ("enable_identity_alias_metadata", Flag)]],
+    renamed: &[],
+    private: &[],
+};
+
+const CERT: Shape = Shape {
+    path: "certs/",
+    fields: &[
+        TOKEN,
+        LOGIN,
+        &[
+            ("certificate", Text),
+            ("display_name", Text),
+            ("required_extensions", Texts),
+            ("allowed_metadata_extensions", Texts),
+        ],
+        &[
+            ("allowed_names", Texts),
+            ("allowed_common_names", Texts),
+            ("allowed_organizational_units", Texts),
+            ("allowed_organizations", Texts),
+        ],
+        &[
+            ("allowed_dns_sans", Texts),
+            ("allowed_email_sans", Texts),
+            ("allowed_uri_sans", Texts),
+            ("ocsp_enabled", Flag),
+        ],
+    ],
+    renamed: &[],
+    private: &["name"],
+};
+
+impl Shape {
+    pub(crate) fn definition(&self, name: &str, stored: Json) -> Result<Definition, Error> {
+        let mut stored = in_snake_case(stored);
+        for name in self.private {
+            stored.discard(name);
+        }
+        for (old, new) in self.renamed {
+            if stored.is_set(old) {
+                let value = stored.take(old);
+                stored.set(new, value);
+            }
+        }
+        for (old, new) in DEPRECATED {
+            let value = stored.take(old);
+            if !stored.is_set(new) {
+                stored.set(new, value);
+            }
+        }
+        let mut body = Json::default();
+        for (name, kind) in self.fields.iter().copied().flatten() {
+            body.set(name, kind.read(&mut stored, name)?);
+            stored.discard(name);
+        }
+        for name in stored.names() {
+            if stored.is_set(&name) {
+                body.set(
+                    &name,
+                    if RARE_DURATIONS.contains(&name.as_str()) {
+                        Seconds.read(&mut stored, &name)?
+                    } else {
+                        stored.take(&name)
+                    },
+                );
+            }
+        }
+        Ok(Definition { path: format!("{}{name}", self.path), body: body.to_bytes()? })
+    }
+}
+
+impl Kind {
+    fn read(self, stored: &mut Json, name: &str) -> Result<Value, Error> {
+        Ok(match self {
+            TextOr(default) if !stored.is_set(name) => default.into(),
+            Text | TextOr(_) => stored.text(name)?.into(),
+            // Early releases stored some lists as one text with commas.
+            Texts => match stored.text(name) {
+                Ok(text) => text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect(),
+                Err(_) => stored.texts(name)?.into(),
+            },
+            Flag => stored.flag(name)?.into(),
+            Number => stored.number(name)?.into(),
+            Seconds => stored.signed_seconds(name)?.into(),
+            Object => stored.take_object(name)?.unwrap_or_default().into(),
+            Self::TokenType(default) => {
+                Some(stored.token_type(name)?).filter(|kind| *kind != "default").unwrap_or(default).into()
+            }
+        })
+    }
+}
+
+/// Fields without a name for JSON are stored under Go's: `AllowedDNSSANs`, `MaxTTL`.
+fn in_snake_case(mut stored: Json) -> Json {
+    let mut turned = Json::default();
+    for name in stored.names() {
+        let mut snake = String::new();
+        let words = name.replace("SANs", "Sans").replace("CIDRs", "Cidrs");
+        let mut letters = words.chars().peekable();
+        let mut before = '_';
+        while let Some(letter) = letters.next() {
+            let begins_word =
+                before.is_ascii_lowercase() || (before != '_' && letters.peek().is_some_and(char::is_ascii_lowercase));
+            if letter.is_ascii_uppercase() && begins_word {
+                snake.push('_');
+            }
+            snake.push(letter.to_ascii_lowercase());
+            before = letter;
+        }
+        if stored.is_set(&name) || !turned.has(&snake) {
+            turned.set(&snake, stored.take(&name));
+        }
+    }
+    turned
+}

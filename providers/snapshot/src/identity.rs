@@ -1,0 +1,183 @@
+//! Entities, groups and their aliases. Vault packs them into 256 buckets of each kind.
+
+use std::collections::BTreeMap;
+
+use keyward_model::Timestamp;
+
+use crate::proto::Message;
+use crate::snapshot::or_error;
+use crate::{Error, Items, Snapshot};
+
+/// A person or a machine.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Entity {
+    /// What tokens, groups and policies know it by.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// What operators noted.
+    pub metadata: BTreeMap<String, String>,
+    /// Count for all of its tokens.
+    pub policies: Vec<String>,
+    /// Its tokens are refused.
+    pub disabled: bool,
+    /// Entities that were merged into it; tokens may still name them.
+    pub merged_entity_ids: Vec<String>,
+    /// When it was made.
+    pub created: Option<Timestamp>,
+    /// When it was changed last.
+    pub updated: Option<Timestamp>,
+    /// With those of local mounts.
+    pub aliases: Vec<Alias>,
+}
+
+/// A group of entities and other groups.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Group {
+    /// What other groups and policies know it by.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// A log-in method decides who is a member.
+    pub external: bool,
+    /// Count for all members.
+    pub policies: Vec<String>,
+    /// The groups of which this one is a member.
+    pub parent_group_ids: Vec<String>,
+    /// Its members; for an external group, as of their last log-in or renewal.
+    pub member_entity_ids: Vec<String>,
+    /// What operators noted.
+    pub metadata: BTreeMap<String, String>,
+    /// When it was made.
+    pub created: Option<Timestamp>,
+    /// When it was changed last.
+    pub updated: Option<Timestamp>,
+    /// Only an external group has one.
+    pub alias: Option<Alias>,
+}
+
+/// The name of an entity or a group at one log-in method.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Alias {
+    /// Its id.
+    pub id: String,
+    /// The method's accessor. The method may have been removed since.
+    pub mount_accessor: String,
+    /// The name there. For AppRole it is the role id.
+    pub name: String,
+    /// What the method noted.
+    pub metadata: BTreeMap<String, String>,
+    /// What operators noted.
+    pub custom_metadata: BTreeMap<String, String>,
+    /// The method is a local mount.
+    pub local: bool,
+    /// When it was made.
+    pub created: Option<Timestamp>,
+    /// When it was changed last.
+    pub updated: Option<Timestamp>,
+}
+
+impl Snapshot {
+    /// All entities.
+    pub fn entities(&self) -> Items<'_, Entity> {
+        or_error(self.local_aliases().map(|local| {
+            self.packed("packer/buckets/", move |_, stored| {
+                let mut entity = entity(stored)?;
+                for alias in local.get(&entity.id).into_iter().flatten() {
+                    entity.aliases.retain(|other| other.id != alias.id);
+                    entity.aliases.push(alias.clone());
+                }
+                Ok(entity)
+            })
+        }))
+    }
+
+    /// All groups.
+    pub fn groups(&self) -> Items<'_, Group> {
+        self.packed("packer/group/buckets/", |_, stored| {
+            Ok(Group {
+                id: stored.text(1)?,
+                name: stored.text(2)?,
+                external: stored.text(12)? == "external",
+                policies: stored.texts(3)?,
+                parent_group_ids: stored.texts(4)?,
+                member_entity_ids: stored.texts(5)?,
+                metadata: stored.pairs(6)?,
+                created: stored.time(7)?,
+                updated: stored.time(8)?,
+                alias: stored.message(11)?.as_ref().map(alias).transpose()?,
+            })
+        })
+    }
+
+    /// Who relies on Vault as an issuer of identity tokens: `role/NAME` and `client/NAME`, as below `identity/oidc/`.
+    pub fn oidc_consumers(&self) -> Items<'_, String> {
+        let folders = self.builtin("identity").into_iter().flat_map(|mount| {
+            [("oidc_tokens/roles/", "role"), ("oidc_provider/client/", "client")]
+                .map(|(below, kind)| (format!("{}{below}", mount.folder), kind))
+        });
+        Box::new(
+            folders.flat_map(|(folder, kind)| self.store.items(&folder, move |name, _| Ok(format!("{kind}/{name}")))),
+        )
+    }
+
+    /// The aliases of local mounts, by the id of their entity.
+    fn local_aliases(&self) -> Result<BTreeMap<String, Vec<Alias>>, Error> {
+        // Under an id that ends in `.tmp` a replica keeps its copy of an entity.
+        self.packed("packer/local-aliases/buckets/", |id, stored| {
+            Ok((id.to_owned(), if id.ends_with(".tmp") { Vec::new() } else { aliases(stored)? }))
+        })
+        .collect()
+    }
+
+    /// What `decode` makes of the id and the message of each item in the buckets below `folder`.
+    fn packed<'a, T: Send + 'a>(
+        &'a self,
+        folder: &str,
+        decode: impl Fn(&str, &Message<'_>) -> Result<T, Error> + Send + 'a,
+    ) -> Items<'a, T> {
+        let Some(mount) = self.builtin("identity") else { return Box::new(std::iter::empty()) };
+        let buckets = self.store.items(&format!("{}{folder}", mount.folder), move |_, value| {
+            let unpack = |item: &Message<'_>| {
+                decode(&item.text(1)?, &item.message(2)?.unwrap_or_default().message(2)?.unwrap_or_default())
+            };
+            Message::parse(value.expose())?.messages(2)?.iter().map(unpack).collect::<Result<Vec<_>, _>>()
+        });
+        Box::new(
+            buckets.flat_map(|bucket| {
+                or_error(bucket.map(|items| -> Items<'a, T> { Box::new(items.into_iter().map(Ok)) }))
+            }),
+        )
+    }
+}
+
+fn entity(stored: &Message<'_>) -> Result<Entity, Error> {
+    Ok(Entity {
+        id: stored.text(2)?,
+        name: stored.text(3)?,
+        metadata: stored.pairs(4)?,
+        policies: stored.texts(8)?,
+        disabled: stored.flag(11)?,
+        merged_entity_ids: stored.texts(7)?,
+        created: stored.time(5)?,
+        updated: stored.time(6)?,
+        aliases: aliases(stored)?,
+    })
+}
+
+fn aliases(of: &Message<'_>) -> Result<Vec<Alias>, Error> {
+    of.messages(1)?.iter().map(alias).collect()
+}
+
+fn alias(stored: &Message<'_>) -> Result<Alias, Error> {
+    Ok(Alias {
+        id: stored.text(1)?,
+        mount_accessor: stored.text(4)?,
+        name: stored.text(7)?,
+        metadata: stored.pairs(6)?,
+        custom_metadata: stored.pairs(12)?,
+        local: stored.flag(13)?,
+        created: stored.time(8)?,
+        updated: stored.time(9)?,
+    })
+}

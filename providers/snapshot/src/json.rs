@@ -1,0 +1,174 @@
+//! JSON objects as Go writes them, in custody. Errors name a field and never its value, which serde's would.
+//!
+//! A field that is absent or `null` is zero or empty; one of another type is an error.
+
+use std::collections::BTreeMap;
+
+use keyward_model::{Secret, SecretBytes, Timestamp, Wipe as _};
+use serde_json::{Map, Value};
+
+use crate::Error;
+
+/// Go's time that is not set.
+const NO_TIME: &str = "0001-01-01T";
+const SECOND: u64 = 1_000_000_000;
+
+/// An object whose texts are wiped when it is dropped.
+#[derive(Default)]
+pub(crate) struct Json(Map<String, Value>);
+
+impl Json {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Error> {
+        serde_json::from_slice(bytes).map(Self).map_err(|_| Error::entry("is no JSON object"))
+    }
+
+    /// The text of the object, with sorted names.
+    pub(crate) fn to_bytes(&self) -> Result<SecretBytes, Error> {
+        let sorted: BTreeMap<_, _> = self.0.iter().collect();
+        serde_json::to_vec(&sorted).map(Secret::new).map_err(|_| Error::entry("cannot be written as JSON"))
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// Whether a field is anything but zero or empty.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        match self.0.get(name) {
+            None | Some(Value::Null) => false,
+            Some(Value::Bool(flag)) => *flag,
+            Some(Value::Number(number)) => number.as_i64() != Some(0),
+            Some(Value::String(text)) => !text.is_empty(),
+            Some(Value::Array(list)) => !list.is_empty(),
+            Some(Value::Object(object)) => !object.is_empty(),
+        }
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: Value) {
+        self.0.insert(name.to_owned(), value).iter_mut().for_each(wipe);
+    }
+
+    pub(crate) fn take(&mut self, name: &str) -> Value {
+        self.0.remove(name).unwrap_or_default()
+    }
+
+    pub(crate) fn discard(&mut self, name: &str) {
+        wipe(&mut self.take(name));
+    }
+
+    pub(crate) fn take_object(&mut self, name: &str) -> Result<Option<Self>, Error> {
+        object(self.take(name), name)
+    }
+
+    pub(crate) fn take_objects(&mut self, name: &str) -> Result<Vec<Self>, Error> {
+        match self.take(name) {
+            Value::Null => Ok(Vec::new()),
+            Value::Array(list) => list.into_iter().filter_map(|value| object(value, name).transpose()).collect(),
+            _ => Err(Error::field(name)),
+        }
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Result<String, Error> {
+        self.get(name, |value| value.as_str().map(str::to_owned))
+    }
+
+    /// `None` for an empty text.
+    pub(crate) fn secret(&self, name: &str) -> Result<Option<Secret<String>>, Error> {
+        Ok(Some(Secret::new(self.text(name)?)).filter(|text| !text.expose().is_empty()))
+    }
+
+    pub(crate) fn texts(&self, name: &str) -> Result<Vec<String>, Error> {
+        self.get(name, |value| value.as_array()?.iter().map(|text| text.as_str().map(str::to_owned)).collect())
+    }
+
+    pub(crate) fn pairs(&self, name: &str) -> Result<BTreeMap<String, String>, Error> {
+        self.get(name, |value| {
+            value.as_object()?.iter().map(|(key, text)| Some((key.clone(), text.as_str()?.to_owned()))).collect()
+        })
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Error> {
+        self.get(name, Value::as_bool)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Result<i64, Error> {
+        self.get(name, Value::as_i64)
+    }
+
+    pub(crate) fn count(&self, name: &str) -> Result<u64, Error> {
+        self.get(name, Value::as_u64)
+    }
+
+    pub(crate) fn fraction(&self, name: &str) -> Result<f64, Error> {
+        self.get(name, Value::as_f64)
+    }
+
+    /// Nanoseconds as seconds, rounded up: a short limit must not become none. Vault takes a negative one for none.
+    pub(crate) fn seconds(&self, name: &str) -> Result<u64, Error> {
+        Ok(u64::try_from(self.number(name)?).unwrap_or(0).div_ceil(SECOND))
+    }
+
+    /// The same where a negative one has a meaning.
+    pub(crate) fn signed_seconds(&self, name: &str) -> Result<i64, Error> {
+        let nanoseconds = self.number(name)?;
+        Ok(nanoseconds.unsigned_abs().div_ceil(SECOND).cast_signed() * nanoseconds.signum())
+    }
+
+    /// One beyond what ours can tell becomes the last.
+    pub(crate) fn time(&self, name: &str) -> Result<Option<Timestamp>, Error> {
+        self.get(name, |value| match value.as_str()? {
+            text if text.starts_with(NO_TIME) => Some(None),
+            text => Timestamp::parse_end(text).map(Some),
+        })
+    }
+
+    /// The API's name of a type of tokens, which is stored as a number.
+    pub(crate) fn token_type(&self, name: &str) -> Result<&'static str, Error> {
+        const TYPES: [&str; 5] = ["default", "service", "batch", "default-service", "default-batch"];
+        let named = self.get(name, |value| match value {
+            Value::String(text) => TYPES.iter().position(|known| known == text),
+            number => usize::try_from(number.as_u64()?).ok(),
+        })?;
+        TYPES.get(named).copied().ok_or_else(|| Error::field(name))
+    }
+
+    fn get<T: Default>(&self, name: &str, read: impl FnOnce(&Value) -> Option<T>) -> Result<T, Error> {
+        match self.0.get(name) {
+            None | Some(Value::Null) => Ok(T::default()),
+            Some(value) => read(value).ok_or_else(|| Error::field(name)),
+        }
+    }
+}
+
+impl From<Json> for Value {
+    fn from(mut json: Json) -> Self {
+        Self::Object(std::mem::take(&mut json.0))
+    }
+}
+
+impl Drop for Json {
+    fn drop(&mut self) {
+        self.0.values_mut().for_each(wipe);
+    }
+}
+
+fn object(value: Value, name: &str) -> Result<Option<Json>, Error> {
+    match value {
+        Value::Null => Ok(None),
+        Value::Object(object) => Ok(Some(Json(object))),
+        _ => Err(Error::field(name)),
+    }
+}
+
+fn wipe(value: &mut Value) {
+    match value {
+        Value::String(text) => text.wipe(),
+        Value::Array(list) => list.iter_mut().for_each(wipe),
+        Value::Object(object) => object.values_mut().for_each(wipe),
+        _ => {}
+    }
+}

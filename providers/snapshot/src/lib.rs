@@ -1,0 +1,71 @@
+//! Reads what HashiCorp Vault and OpenBao have stored: a Raft snapshot, or the folder of `file` storage. No network.
+//!
+//! ```no_run
+//! # fn main() -> Result<(), keyward_snapshot::Error> {
+//! # let keys: Vec<keyward_model::Secret<String>> = Vec::new();
+//! let sealed = keyward_snapshot::Sealed::open("vault.snap".as_ref())?;
+//! let snapshot = sealed.unseal(&keys)?;
+//! for mount in snapshot.mounts().iter().filter(|mount| mount.kv_version() == Some(2)) {
+//!     for secret in snapshot.kv2_secrets(mount) {
+//!         let secret = secret?;
+//!         let first = secret.versions.first().and_then(|version| version.value.as_ref());
+//!     }
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The entries wait, still encrypted, in a temporary file without a name. [`Items`] decrypt one item at a time, in the order of
+//! the stored paths, and can be asked for any number of times. An item that is an error does not end them.
+//!
+//! Durations are whole seconds, and zero where none is set. A time that is not set is `None`.
+//!
+//! Reading order: `error`; `archive` and `folder` (the two containers), `spool` (where entries wait), `shares` and `sealed` (from unseal keys to
+//! the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two encodings), `snapshot`; then what is
+//! stored: `mounts`, `kv`, `system`, `tokens`, `definitions` and `logins`, `identity`.
+
+mod error;
+
+mod archive;
+
+mod folder;
+
+mod spool;
+
+mod shares;
+
+mod sealed;
+
+mod barrier;
+
+mod proto;
+
+mod json;
+
+mod snapshot;
+
+mod mounts;
+
+mod kv;
+
+mod system;
+
+mod tokens;
+
+mod definitions;
+
+mod logins;
+
+mod identity;
+
+pub use definitions::Definition;
+pub use error::{Error, Foreign};
+pub use identity::{Alias, Entity, Group};
+pub use kv::{Actor, Kv1Secret, Kv2Config, Kv2Secret, Kv2Version};
+pub use logins::{AppRole, Crl, SecretId, User};
+pub use mounts::{Lockout, Mount, MountConfig};
+pub use sealed::{Seal, Sealed};
+pub use shares::check_key;
+pub use snapshot::{About, Items, Product, Snapshot};
+pub use system::{AuditDevice, MfaEnforcement, PasswordPolicy, Policy, PolicyKind, Quota};
+pub use tokens::{Lease, Token, TokenLease};

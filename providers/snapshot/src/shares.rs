@@ -1,0 +1,43 @@
+//! Unseal keys as people paste them.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use keyward_crypto::shamir::{self, SHARE_BYTES};
+use keyward_model::{Secret, SecretBytes};
+
+use crate::Error;
+
+/// Whether `text` has the form of an unseal key, so that a prompt can ask again at once.
+///
+/// A key is base64 or hex. Blanks, quotes and a byte order mark may stand around it, and `Unseal Key 1:` before it.
+pub fn check_key(text: &str) -> bool {
+    share(text).is_some()
+}
+
+/// The key that at least `needed` shares make. Whether it is the right one shows when it is used.
+pub(crate) fn combine(keys: &[Secret<String>], needed: usize) -> Result<Secret<[u8; 32]>, Error> {
+    let mut shares: Vec<SecretBytes> = Vec::new();
+    for (key, number) in keys.iter().zip(1..) {
+        let share = share(key.expose()).ok_or(Error::MalformedKey(number))?;
+        if let Some(earlier) = shares.iter().position(|other| other.expose() == share.expose()) {
+            return Err(Error::DoubledKey(earlier + 1, number));
+        }
+        shares.push(share);
+    }
+    if shares.len() < needed {
+        return Err(Error::TooFewKeys { given: shares.len(), needed });
+    }
+    shamir::combine(&shares).map_err(|_| Error::WrongKeys)
+}
+
+fn share(text: &str) -> Option<SecretBytes> {
+    let text = text
+        .rsplit(':')
+        .next()?
+        .trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '"' | '\'' | ','));
+    let bytes = match text.len() {
+        64 | 66 => hex::decode(text).ok()?,
+        _ => STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok()?,
+    };
+    Some(Secret::new(bytes)).filter(|share| matches!(share.expose().len(), 32 | SHARE_BYTES))
+}

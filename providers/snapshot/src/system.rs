@@ -1,0 +1,157 @@
+//! What the server keeps for itself: policies, quotas, MFA at log-in, audit devices.
+
+use keyward_model::Timestamp;
+
+use crate::json::Json;
+use crate::proto::Message;
+use crate::{Error, Items, Snapshot};
+
+/// A policy.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Policy {
+    /// Its name.
+    pub name: String,
+    /// Its language.
+    pub kind: PolicyKind,
+    /// As it was written.
+    pub text: String,
+    /// OpenBao only: when it ends.
+    pub end: Option<Timestamp>,
+    /// OpenBao only: every write must name the version that it replaces.
+    pub cas_required: bool,
+}
+
+/// The language of a policy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PolicyKind {
+    /// HCL or JSON.
+    Acl,
+    /// Sentinel, attached to tokens and identities (Vault Enterprise).
+    SentinelRole,
+    /// Sentinel, attached to paths (Vault Enterprise).
+    SentinelEndpoint,
+}
+
+/// How passwords are made.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PasswordPolicy {
+    /// Its name.
+    pub name: String,
+    /// As it was written.
+    pub text: String,
+}
+
+/// A limit of requests or leases.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Quota {
+    /// `rate-limit` or `lease-count`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// The mount and the path below it; empty for the whole server.
+    pub path: String,
+    /// The log-in role that it is limited to, or empty.
+    pub role: String,
+    /// Requests in one interval.
+    pub rate: f64,
+    /// Seconds.
+    pub interval: u64,
+    /// Seconds for which a client is refused once it passes the rate.
+    pub block_interval: u64,
+}
+
+/// Log-ins that need a second factor: those that match any of the lists.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MfaEnforcement {
+    /// Its name.
+    pub name: String,
+    /// Accessors of log-in methods.
+    pub auth_method_accessors: Vec<String>,
+    /// Types of log-in methods.
+    pub auth_method_types: Vec<String>,
+    /// Ids of groups.
+    pub group_ids: Vec<String>,
+    /// Ids of entities.
+    pub entity_ids: Vec<String>,
+}
+
+/// Where audit records went.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AuditDevice {
+    /// With a slash at its end.
+    pub path: String,
+    /// `file`, `syslog` or `socket`.
+    pub kind: String,
+}
+
+impl Snapshot {
+    /// ACL policies, with `default` and the server's own, and then Sentinel's. `root` is never stored.
+    pub fn policies(&self) -> Items<'_, Policy> {
+        let folders = [
+            ("sys/policy/", PolicyKind::Acl),
+            ("sys/policy-rgp/", PolicyKind::SentinelRole),
+            ("sys/policy-egp/", PolicyKind::SentinelEndpoint),
+        ];
+        Box::new(folders.into_iter().flat_map(|(folder, kind)| {
+            self.store.objects(folder, move |name, stored| {
+                let (text, end, cas_required) =
+                    (stored.text("Raw")?, stored.time("Expiration")?, stored.flag("CASRequired")?);
+                Ok(Policy { name: name.to_owned(), kind, text, end, cas_required })
+            })
+        }))
+    }
+
+    /// Password policies.
+    pub fn password_policies(&self) -> Items<'_, PasswordPolicy> {
+        self.store.objects("sys/password_policy/", |name, stored| {
+            Ok(PasswordPolicy { name: name.to_owned(), text: stored.text("policy")? })
+        })
+    }
+
+    /// Quotas.
+    pub fn quotas(&self) -> Items<'_, Quota> {
+        Box::new(["rate-limit", "lease-count"].into_iter().flat_map(|kind| {
+            self.store.objects(&format!("sys/quotas/{kind}/"), move |name, stored| {
+                Ok(Quota {
+                    kind: kind.to_owned(),
+                    name: name.to_owned(),
+                    path: stored.text("mount_path")? + &stored.text("path_suffix")?,
+                    role: stored.text("role")?,
+                    rate: stored.fraction("rate")?,
+                    interval: stored.seconds("interval")?,
+                    block_interval: stored.seconds("block_interval")?,
+                })
+            })
+        }))
+    }
+
+    /// Where a log-in needs a second factor. Whoever takes over such a method without them lets people in with one.
+    pub fn mfa_enforcements(&self) -> Items<'_, MfaEnforcement> {
+        self.store.items("sys/login-mfa/enforcement/", |_, value| {
+            let stored = Message::parse(value.expose())?;
+            Ok(MfaEnforcement {
+                name: stored.text(1)?,
+                auth_method_accessors: stored.texts(4)?,
+                auth_method_types: stored.texts(5)?,
+                group_ids: stored.texts(6)?,
+                entity_ids: stored.texts(7)?,
+            })
+        })
+    }
+
+    /// Audit devices.
+    ///
+    /// # Errors
+    /// [`Error::Entry`], [`Error::Spool`].
+    pub fn audit_devices(&self) -> Result<Vec<AuditDevice>, Error> {
+        let device = |entry: &Json| Ok(AuditDevice { path: entry.text("path")?, kind: entry.text("type")? });
+        let mut devices = Vec::new();
+        for path in ["core/audit", "core/local-audit"] {
+            let table = self.store.json(path, |mut table| {
+                table.take_objects("entries")?.iter().map(device).collect::<Result<Vec<_>, _>>()
+            })?;
+            devices.extend(table.unwrap_or_default());
+        }
+        Ok(devices)
+    }
+}
