@@ -250,7 +250,18 @@ fn read_response(connection: &mut BufReader<TcpStream>, head: bool) -> std::io::
             response.body = vec![0; length.map_err(|_| bad("content-length"))?];
             connection.read_exact(&mut response.body)?;
         }
-        None if response.header("transfer-encoding").is_some() => return Err(bad("a chunked answer")),
+        None if response.header("transfer-encoding").is_some() => loop {
+            let (mut size, before) = (String::new(), response.body.len());
+            connection.read_line(&mut size)?;
+            let size = usize::from_str_radix(size.trim_end(), 16).map_err(|_| bad("the size of a chunk"))?;
+            // Each chunk ends with a line break, the last and empty one too.
+            response.body.resize(before + size + 2, 0);
+            connection.read_exact(&mut response.body[before..])?;
+            response.body.truncate(before + size);
+            if size == 0 {
+                break;
+            }
+        },
         None => {
             connection.read_to_end(&mut response.body)?;
         }

@@ -2,6 +2,8 @@
 //!
 //! `fuzz/` runs them under cargo-fuzz for as long as one likes; `tests/tests/fuzz_smoke.rs` runs each for about a second.
 
+mod snapshot;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -20,6 +22,8 @@ use keyward_server::core::request::Head;
 use keyward_server::destination::{Location, Name};
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
+
+pub use snapshot::vault_snapshot;
 
 /// A target: its name, what it does with the bytes, and bytes to begin with.
 pub struct Target {
@@ -46,6 +50,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "jwt", run: jwt, corpus: jwts },
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "yaml", run: yaml, corpus: yaml_texts },
+    Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },
 ];
 
 /// A backup file; and a manifest, totals and a part, one a line, in an archive whose checksums fit.

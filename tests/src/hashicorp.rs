@@ -1,5 +1,9 @@
 //! A real HashiCorp Vault, which keeps its data when it is stopped.
 
+pub mod filled;
+
+pub mod forged;
+
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -14,7 +18,7 @@ use crate::suite;
 /// How long a start may take on a busy machine.
 const START_MAX: Duration = Duration::from_secs(60);
 
-/// A Vault with one key and file storage. It is killed when this goes out of scope.
+/// A Vault that is initialised and unsealed. It is killed when this goes out of scope.
 pub struct Vault {
     program: PathBuf,
     folder: TempDir,
@@ -23,36 +27,88 @@ pub struct Vault {
     pub address: String,
     /// Its root token.
     pub root: String,
-    key: String,
+    /// All of its unseal keys in base64; under a transit seal, its recovery keys.
+    pub keys: Vec<String>,
 }
 
 impl Vault {
-    /// The program that `KEYWARD_VAULT` names, else the one on PATH, initialised and unsealed. `None`, and a line that says so,
-    /// where there is none.
+    /// The name of the key with which [`Vault::sealed_by`] wraps, in the engine at `transit/`.
+    pub const TRANSIT_KEY: &str = "unseal";
+
+    /// One with file storage and one key: the program that `KEYWARD_VAULT` names, else the one on PATH. `None`, and a line that
+    /// says so, where there is none.
     pub fn start() -> Option<Self> {
+        Self::with(false, "", &json!({ "secret_shares": 1, "secret_threshold": 1 }))
+    }
+
+    /// The same with Raft storage and three keys, of which two are needed.
+    pub fn raft() -> Option<Self> {
+        Self::with(true, "", &json!({ "secret_shares": 3, "secret_threshold": 2 }))
+    }
+
+    /// One with Raft storage whose root key `other` wraps.
+    pub fn sealed_by(other: &Self) -> Self {
+        other.client().post("sys/mounts/transit", &json!({ "type": "transit" })).expect(204);
+        other.client().post(&format!("transit/keys/{}", Self::TRANSIT_KEY), &json!({})).expect(200);
+        let seal = format!(
+            "seal \"transit\" {{ address = {:?} token = {:?} mount_path = \"transit/\" key_name = {:?} }}\n",
+            other.address,
+            other.root,
+            Self::TRANSIT_KEY
+        );
+        Self::with(true, &seal, &json!({ "recovery_shares": 3, "recovery_threshold": 2 })).unwrap()
+    }
+
+    fn with(raft: bool, seal: &str, init: &Value) -> Option<Self> {
         let program = PathBuf::from(std::env::var_os("KEYWARD_VAULT").unwrap_or_else(|| "vault".into()));
         if let Err(error) = Command::new(&program).arg("-version").output() {
             eprintln!("NOT TESTED: HashiCorp Vault: {}: {error} (KEYWARD_VAULT, or on the PATH)", program.display());
             return None;
         }
         let folder = tempfile::tempdir().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let data = folder.path().join("data");
+        std::fs::create_dir(&data).unwrap();
+        let [api, cluster] =
+            [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap());
+        let storage = if raft {
+            format!(
+                "storage \"raft\" {{ path = {data:?} performance_multiplier = 1 }}\ncluster_addr = \"https://{cluster}\""
+            )
+        } else {
+            format!("storage \"file\" {{ path = {data:?} }}")
+        };
         let config = format!(
-            "storage \"file\" {{ path = {:?} }}\nlistener \"tcp\" {{ address = \"127.0.0.1:{port}\" tls_disable = true }}\n\
-             disable_mlock = true\napi_addr = \"http://127.0.0.1:{port}\"\n",
-            folder.path().join("data")
+            "{storage}\nlistener \"tcp\" {{ address = \"{api}\" cluster_address = \"{cluster}\" tls_disable = true }}\n\
+             disable_mlock = true\napi_addr = \"http://{api}\"\n{seal}"
         );
         std::fs::write(folder.path().join("vault.hcl"), config).unwrap();
         let process = run(&program, &folder);
-        let address = format!("http://127.0.0.1:{port}");
-        let mut vault = Self { program, folder, process, address, root: String::new(), key: String::new() };
+        let mut vault =
+            Self { program, folder, process, address: format!("http://{api}"), root: String::new(), keys: Vec::new() };
         vault.listens();
-        let made = vault.client().put("sys/init", &json!({ "secret_shares": 1, "secret_threshold": 1 })).expect(200);
-        let text = |value: &Value| value.as_str().unwrap().to_owned();
-        vault.root = text(&made.json()["root_token"]);
-        vault.key = text(&made.json()["keys"][0]);
-        vault.unseal();
+        let made = vault.client().with_patience(START_MAX).put("sys/init", init).expect(200).json();
+        let keys = &made[if seal.is_empty() { "keys_base64" } else { "recovery_keys_base64" }];
+        vault.root = made["root_token"].as_str().unwrap().to_owned();
+        vault.keys = serde_json::from_value(keys.clone()).unwrap();
+        if seal.is_empty() {
+            vault.unseal();
+        } else {
+            vault.is_active();
+        }
         Some(vault)
+    }
+
+    /// The `path` of its storage.
+    pub fn data(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
+    /// Takes a snapshot of its Raft storage. The file is there as long as this is, also after [`Vault::stop`].
+    pub fn snapshot(&self) -> PathBuf {
+        let taken = self.client().with_patience(START_MAX).get("sys/storage/raft/snapshot").expect(200);
+        let path = tempfile::Builder::new().suffix(".snap").tempfile_in(&self.folder).unwrap().keep().unwrap().1;
+        std::fs::write(&path, taken.body).unwrap();
+        path
     }
 
     /// A client with the root token.
@@ -62,8 +118,10 @@ impl Vault {
 
     /// Opens it, and waits until it answers.
     pub fn unseal(&self) {
-        self.client().put("sys/unseal", &json!({ "key": self.key })).expect(200);
-        suite::wait_for("Vault is active", START_MAX, || (self.client().get("sys/health").status == 200).then_some(()));
+        let mut client = self.client().with_patience(START_MAX);
+        let opened = |key| client.put("sys/unseal", &json!({ "key": key })).expect(200).json()["sealed"] == false;
+        assert!(self.keys.iter().any(opened), "its keys do not unseal Vault");
+        self.is_active();
     }
 
     /// Kills it.
@@ -82,6 +140,10 @@ impl Vault {
     pub fn freeze(&self, still: bool) {
         let signal = if still { "-STOP" } else { "-CONT" };
         assert!(Command::new("kill").args([signal, &self.process.id().to_string()]).status().unwrap().success());
+    }
+
+    fn is_active(&self) {
+        suite::wait_for("Vault is active", START_MAX, || (self.client().get("sys/health").status == 200).then_some(()));
     }
 
     fn listens(&self) {
