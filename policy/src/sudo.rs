@@ -1,7 +1,7 @@
 //! The paths that ask for `sudo` on top of the ordinary capability.
 
 /// Below `sys/`: exact names, and prefixes that end in `*`.
-const PROTECTED_SYS: [&str; 23] = [
+const PROTECTED_SYS: [&str; 24] = [
     "audit",
     "audit/*",
     "auth/*",
@@ -11,6 +11,7 @@ const PROTECTED_SYS: [&str; 23] = [
     "config/auditing/*",
     "config/cors",
     "config/ui/headers/*",
+    "import/*",
     "internal/inspect/*",
     "leases",
     "leases/lookup/*",

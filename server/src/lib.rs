@@ -32,6 +32,8 @@ mod uuid;
 
 pub mod backup;
 
+pub mod import;
+
 pub mod peers;
 
 pub mod core;

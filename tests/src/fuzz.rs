@@ -23,7 +23,7 @@ use keyward_server::destination::{Location, Name};
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 
-pub use snapshot::vault_snapshot;
+pub use snapshot::{long_token, vault_snapshot};
 
 /// A target: its name, what it does with the bytes, and bytes to begin with.
 pub struct Target {
@@ -51,6 +51,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "rules", run: rules, corpus: rule_texts },
     Target { name: "yaml", run: yaml, corpus: yaml_texts },
     Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },
+    Target { name: "long_token", run: long_token, corpus: snapshot::long_tokens },
 ];
 
 /// A backup file; and a manifest, totals and a part, one a line, in an archive whose checksums fit.

@@ -78,6 +78,12 @@ impl SecretRecord {
 }
 
 impl ImportedVersion {
+    /// Where its value lies here, if it does: versions do not change, but a secret may have been made anew.
+    pub fn blob_in(&self, known: Option<&SecretRecord>) -> Option<u64> {
+        let known = known?.version(self.number)?;
+        (known.created == self.created && known.status != Status::Destroyed).then_some(known.blob)
+    }
+
     fn as_ours(self, current: u64, now: Timestamp) -> Version {
         let Self { number, created, deletion, destroyed, blob } = self;
         let status = match blob {

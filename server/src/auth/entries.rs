@@ -9,7 +9,7 @@ use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
 use keyward_wire::answer::Answer;
 use keyward_wire::duration::format_seconds;
-use keyward_wire::fields::Field;
+use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,7 +48,7 @@ pub(super) trait Entry: Default + Serialize + DeserializeOwned + Send + Sync + '
     /// The parameters of a write.
     fn fields() -> Vec<Field>;
     /// Takes over the parameters that are given, and gives warnings.
-    fn update(&mut self, context: &Context<'_>, name: &str) -> Result<Vec<String>, Refusal>;
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal>;
     /// What a read shows.
     fn shown(&self) -> Value;
     /// How a read or a deletion of a missing entry is refused, if not as usual.
@@ -161,8 +161,8 @@ pub(super) fn role_fields(own: &[Field]) -> Vec<Field> {
 }
 
 /// Takes over the token settings of a role, and gives warnings.
-pub(super) fn update_token(context: &Context<'_>, token: &mut Settings) -> Result<Vec<String>, Refusal> {
-    let (mut warnings, max_s) = (token.update(context.params, OLD_NAMES)?, context.mount()?.max_lease());
+pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Settings) -> Result<Vec<String>, Refusal> {
+    let (mut warnings, max_s) = (token.update(params, OLD_NAMES)?, mount.max_lease());
     if token.period_s > max_s {
         let [period, max] = [token.period_s, max_s].map(|seconds| quote(&format_seconds(seconds)));
         return Err(Refusal::malformed(format!(
@@ -235,7 +235,7 @@ async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Re
     let path = path::<T>(&name);
     let decide = |draft: &mut Draft<'_>| {
         let mut entry: T = get(draft, mount, &path)?.unwrap_or_default();
-        let warnings = entry.update(context, &name)?;
+        let warnings = entry.update(context.params, context.mount()?, &name)?;
         put(draft, mount, &path, &entry).map(|()| warnings)
     };
     context
@@ -256,7 +256,8 @@ async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, R
     context.write_answer(decide, |()| Ok(Answer::no_content())).await
 }
 
-fn tree(mount: Id) -> Tree {
+/// The names of a mount's rows.
+pub(super) fn tree(mount: Id) -> Tree {
     Tree { mount, leaves: Table::Entries }
 }
 

@@ -1,4 +1,4 @@
-//! Log-in methods: a folder each. The methods that trust an outside issuer share `entries`, `text`, `remote` and [`jose`].
+//! Log-in methods: a folder each. The methods that trust an outside issuer share `entries`, `import`, `text`, `remote` and [`jose`].
 
 pub mod token;
 
@@ -7,6 +7,8 @@ pub mod userpass;
 pub mod approle;
 
 mod entries;
+
+mod import;
 
 mod text;
 

@@ -3,6 +3,7 @@
 use keyward_model::Secret;
 use keyward_wire::fields::Params;
 
+use crate::core::login::is_name;
 use crate::core::refusal::Refusal;
 
 /// Characters of a caller's value that a cause quotes.
@@ -16,6 +17,14 @@ pub(super) fn given(params: &Params<'_>, name: &str) -> Result<String, Refusal> 
 /// A credential, without the blanks, line ends and byte order mark of the file that it came from.
 pub(super) fn credential(params: &Params<'_>, name: &str) -> Result<Secret<String>, Refusal> {
     Ok(Secret::new(trimmed(&params.string(name)?.unwrap_or_default()).to_owned()))
+}
+
+/// That a user or a role which comes from elsewhere has a name that requests can reach.
+pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
+    if is_name(name) && !name.contains(|c: char| c.is_ascii_uppercase()) {
+        return Ok(());
+    }
+    Err(Refusal::malformed("a name here has small letters, digits and `_`, and within it also `-` and `.`"))
 }
 
 /// Replaces a setting if its parameter is given.

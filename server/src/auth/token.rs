@@ -15,6 +15,8 @@ mod last_root;
 
 mod roles;
 
+mod import;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -44,6 +46,7 @@ pub static ENGINE: Engine = Engine {
     kind: "token",
     stands: Stands::Fixed("auth/token/"),
     endpoints: &[ENDPOINTS, roles::ENDPOINTS],
+    imports: &[import::TOKEN, roles::IMPORTER],
     locks: false,
     ..Engine::AUTH
 };

@@ -43,6 +43,7 @@ use crate::core::rekey::Rekeying;
 use crate::core::rules::active::Active;
 use crate::core::rules::rows::Seen;
 use crate::core::sender::proofs::Proofs;
+use crate::core::token::imported::Long;
 use crate::core::token::{self, Session, Sessions, batch};
 use crate::limits::Gate;
 use crate::metrics::{Count, Decisions, Traffic};
@@ -460,7 +461,10 @@ impl Worker {
         let key = token::key_of(&keyring, token);
         match self.opened_batch(&keyring, &key, token) {
             Some(session) => Ok(self.batch_lives(&session)?.then_some(session)),
-            None => self.session_by_key(&key),
+            None => match (self.session_by_key(&key)?, Long::read(token)) {
+                (Some(session), Some(long)) => Ok(long.is_signed_for(self, &session.token)?.then_some(session)),
+                (session, _) => Ok(session),
+            },
         }
     }
 

@@ -13,7 +13,6 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::{Field, Params};
 
 use crate::core::app::Worker;
-use crate::core::endpoint::Stands;
 use crate::core::events::tell_place;
 use crate::core::idempotency::{Done, Kept, Mark};
 use crate::core::mounts::{self, Mount};
@@ -150,8 +149,7 @@ impl<'a> Context<'a> {
     /// Whether the mount is still what this request found: a write that was on its way while a mount was closed, raised
     /// or removed would end where nobody looks.
     fn mount_stands(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        let moves = |mount: &&Arc<Mount>| !mount.engine.is_some_and(|engine| matches!(engine.stands, Stands::Fixed(_)));
-        let Some(mount) = self.permit.mount().filter(moves) else { return Ok(()) };
+        let Some(mount) = self.permit.mount().filter(|mount| !mount.is_fixed()) else { return Ok(()) };
         if self.permit.route().mounts_generation.is_some_and(|generation| draft.stands(Table::Mounts, generation)) {
             return Ok(());
         }

@@ -16,6 +16,7 @@ use keyward_wire::fields::Params;
 use crate::config::Listen;
 use crate::core::app::Worker;
 use crate::core::context::Context;
+use crate::core::import::Importer;
 use crate::core::login::{Claim, Holders, Renew};
 use crate::core::mounts::Mount;
 use crate::core::provider::{Elsewhere, ProviderOf};
@@ -278,6 +279,8 @@ pub struct Engine {
     pub provider: Option<ProviderOf>,
     /// Where its secrets do not stand here: how a mount of it is told where they do.
     pub elsewhere: Option<&'static Elsewhere>,
+    /// What it takes over from a snapshot of Vault.
+    pub imports: &'static [Importer],
     /// Of a log-in method: what a token of it is renewed by.
     pub renew: Option<Renew>,
     /// Of a log-in method: those who log in.
@@ -311,6 +314,7 @@ impl Engine {
         attributes: None,
         provider: None,
         elsewhere: None,
+        imports: &[],
         renew: None,
         holders: None,
         locks: false,

@@ -2,7 +2,8 @@
 //!
 //! Formats are numbers that grow by one. Format 1 is that of the releases that have no gate. Format 2 adds the tables from
 //! `tenants` on, kinds of mounts that are named freely, several audit records in one command, and fields that those releases
-//! would drop. Format 3 adds rules, and to the record of a secret what they ask of it. Format 4 adds mounts whose secrets stand elsewhere. Each member tells which format it knows, beside
+//! would drop. Format 3 adds rules, and to the record of a secret what they ask of it. Format 4 adds mounts whose secrets
+//! stand elsewhere. Format 5 adds what is imported from a snapshot of Vault. Each member tells which format it knows, beside
 //! its version (`peers::rows`). The row of the tenant says which one is in use; without a row it is format 1. A command that
 //! writes something new calls [`demand`] first. From then on no node can go back to an older release.
 

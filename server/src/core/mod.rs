@@ -6,7 +6,7 @@
 //! and [`decision`] (about a secret), [`grants`] (decisions that callers carry), [`context`] (what a handler is given), [`provider`] (who keeps the secrets of a mount), [`listing`], [`wrapping`],
 //! [`record`], [`references`] and [`audit_stream`] (the audit), [`events`] (what changed, for those who watch), [`credentials`] (what log-in methods know callers by),
 //! [`idempotency`] (writes that come twice), [`detached`] (requests that run to their end), [`copies`] (opened rows), [`formats`]
-//! (what older releases cannot read), [`keyring`], [`ceremony`] (shares that are collected), [`registry`] with [`router`], [`job`], [`work`]
+//! (what older releases cannot read), [`import`] (what comes from a Vault), [`keyring`], [`ceremony`] (shares that are collected), [`registry`] with [`router`], [`job`], [`work`]
 //! and [`node_call`] (what plugs in), [`app`] (what all threads share).
 
 pub mod app;
@@ -32,6 +32,8 @@ pub mod endpoint;
 pub mod events;
 
 pub mod formats;
+
+pub mod import;
 
 pub mod backup;
 

@@ -13,7 +13,7 @@ use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::core::endpoint::Engine;
+use crate::core::endpoint::{Engine, Stands};
 use crate::core::login::lockout::LockRules;
 use crate::core::provider::Elsewhere;
 use crate::core::refusal::Refusal;
@@ -213,6 +213,11 @@ impl Mount {
     /// Where it stands, as names of tokens begin: without `auth/`, and with hyphens for slashes.
     pub fn display_name(&self) -> String {
         self.path.strip_prefix("auth/").unwrap_or(&self.path).trim_end_matches('/').replace('/', "-")
+    }
+
+    /// Whether it stands at a place that nobody can change.
+    pub fn is_fixed(&self) -> bool {
+        self.engine.is_some_and(|engine| matches!(engine.stands, Stands::Fixed(_)))
     }
 
     /// Whether it is an auth method.

@@ -6,6 +6,8 @@ pub mod issue;
 
 pub mod batch;
 
+pub mod imported;
+
 pub mod reaper;
 
 mod revoke;
@@ -110,6 +112,9 @@ pub struct Token {
     pub renewable: bool,
     /// Id of the entries that only this token sees.
     pub cubbyhole: Id,
+    /// The Vault that made it, if it came from a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported: Option<Id>,
 }
 
 /// A log-in that made a token.
@@ -149,6 +154,7 @@ impl Token {
             entity: None,
             renewable: false,
             cubbyhole: Id::random(entropy),
+            imported: None,
         }
     }
 
@@ -189,6 +195,11 @@ impl Token {
     /// Whether it has ended.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|end| end <= now)
+    }
+
+    /// Whether it was revoked or used up, and its row is still there.
+    pub fn is_withdrawn(&self) -> bool {
+        self.expires == Some(Self::REVOKED) || self.uses < 0
     }
 
     /// Whether it may be used from there.
@@ -326,9 +337,10 @@ impl Worker {
     }
 }
 
-/// The row key of a token.
+/// The row key of a token. Both forms of one that a Vault made have the same.
 pub fn key_of(keyring: &Keyring, token: &str) -> [u8; 32] {
-    keyring.token_hash(token.as_bytes())
+    let long = imported::Long::read(token);
+    keyring.token_hash(long.as_ref().and_then(imported::Long::stored).unwrap_or(token.as_bytes()))
 }
 
 /// A fresh service token: `s.` and 24 characters of base 62 (142 bits).

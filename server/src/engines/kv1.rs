@@ -26,8 +26,13 @@ pub const FIELDS: [Field; 1] = [Field::captured("path")];
 /// Its names in the rows of mounts.
 pub const KIND: &str = "kv1";
 /// KV version 1.
-pub static ENGINE: Engine =
-    Engine { kind: KIND, endpoints: &[ENDPOINTS], names: Some(Table::Entries), ..Engine::SECRETS };
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    endpoints: &[ENDPOINTS],
+    names: Some(Table::Entries),
+    imports: &[super::imported::KV1],
+    ..Engine::SECRETS
+};
 /// The same under its old name.
 pub static GENERIC: Engine = Engine { kind: "generic", ..ENGINE };
 

@@ -15,6 +15,8 @@ mod changes;
 
 mod copies;
 
+mod import;
+
 mod moved;
 
 mod provider;
@@ -54,7 +56,7 @@ pub use changes::{
     Patched, SecretAt, add_version, create, current, erase_leaf, place, put_first_version, put_record, version_shown,
 };
 pub use copies::{Taken, Versions, delete_all, put, take};
-pub use moved::{Removed, erase, is_as_it_came, may_go_back_key, put_as_it_came, removed_of};
+pub use moved::{Removed, erase, is_as_it_came, may_go_back_key, put_as_it_came, removed_of, succeed};
 pub use provider::{Asked, apply};
 
 /// Its name in the rows of mounts.
@@ -67,6 +69,7 @@ pub static ENGINE: Engine = Engine {
     names: Some(Table::Secrets),
     attributes: Some(attributes_at),
     provider: Some(provider::of),
+    imports: &[import::SECRET],
     ..Engine::SECRETS
 };
 

@@ -6,6 +6,8 @@ pub mod folder;
 
 pub mod identity;
 
+mod imported;
+
 pub mod kv1;
 
 pub mod kv2;

@@ -12,6 +12,8 @@ pub mod cluster;
 
 pub mod generate_root;
 
+pub mod import;
+
 pub mod init;
 
 pub mod keyring;
@@ -64,6 +66,7 @@ pub static ENGINE: Engine = Engine {
         init::ENDPOINTS,
         backup::ENDPOINTS,
         restore::ENDPOINTS,
+        import::ENDPOINTS,
         generate_root::ENDPOINTS,
         rekey::ENDPOINTS,
         metrics::ENDPOINTS,
@@ -80,6 +83,7 @@ pub static ENGINE: Engine = Engine {
         tools::ENDPOINTS,
         audit::ENDPOINTS,
     ],
+    imports: &[mounts::import::MOUNT, mounts::import::TOKEN_STORE, policy::import::POLICY, password_policies::IMPORTER],
     refuses: Some(is_no_path),
     ..Engine::SECRETS
 };

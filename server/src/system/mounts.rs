@@ -4,6 +4,8 @@ pub mod closing;
 
 mod config;
 
+pub mod import;
+
 pub mod migration;
 
 mod enable;

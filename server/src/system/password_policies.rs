@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_model::{Id, Table};
+use keyward_model::{Id, SecretBytes, Table};
 use keyward_policy::Operation;
 use keyward_policy::text::PasswordPolicy;
 use keyward_state::error::{integrity, storage};
@@ -10,8 +10,10 @@ use keyward_state::{Columns, Draft};
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
+use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Told};
+use crate::core::import::{Importer, Prepared};
 use crate::core::refusal::{Refusal, multierror};
 use crate::core::{formats, listing};
 
@@ -63,15 +65,30 @@ const READ: Endpoint = Endpoint { told: Told::system("password policy"), ..Endpo
 const WRITE: Endpoint =
     Endpoint { at: "policies/password/*", told: Told::config("password policy"), ..Endpoint::WRITE };
 
-fn key(context: &Context<'_>, name: &str) -> Result<Vec<u8>, Refusal> {
+/// Those of a Vault, by their text.
+pub const IMPORTER: Importer = Importer {
+    below: "policies/password/",
+    object: "imported password policies",
+    look: |draft, at| Ok(draft.get(Table::Tenants, &key(at.worker, at.name)?)?.map(|row| row.body)),
+    prepare: |at, given| {
+        let (key, text): (_, String) = (key(at.worker, at.name)?, given.read()?);
+        PasswordPolicy::parse(&text).map_err(Refusal::malformed)?;
+        let state = Some(SecretBytes::new(text.clone().into_bytes()));
+        Ok(Prepared { state, ..Prepared::new(move |draft| put(draft, &key, &text)) })
+    },
+    remove: |draft, at| Ok(draft.remove(Table::Tenants, &key(at.worker, at.name)?)?),
+    tell: None,
+};
+
+fn key(worker: &Worker, name: &str) -> Result<Vec<u8>, Refusal> {
     if name.len() > NAME_BYTES_MAX {
         return Err(Refusal::malformed(format!("the name is longer than {NAME_BYTES_MAX} bytes")));
     }
-    Ok(context.keys()?.names().key(FOLDER, name.as_bytes()))
+    Ok(worker.app.barrier.keyring()?.names().key(FOLDER, name.as_bytes()))
 }
 
 fn text(context: &Context<'_>, name: &str) -> Result<String, Refusal> {
-    let row = context.worker.app.barrier.read(context.reader(), Table::Tenants, &key(context, name)?)?;
+    let row = context.worker.app.barrier.read(context.reader(), Table::Tenants, &key(context.worker, name)?)?;
     let row = row.ok_or_else(|| Refusal::AbsentBecause(multierror("policy does not exist").into()))?;
     Ok(String::from_utf8_lossy(row.body.expose()).into_owned())
 }
@@ -95,20 +112,21 @@ async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let given = context.params.string("policy")?.filter(|text| !text.is_empty());
     let given = given.ok_or(Refusal::MalformedList("missing policy".into()))?;
     let decoded = STANDARD.decode(given.replace(['\r', '\n'], "")).ok().and_then(|text| String::from_utf8(text).ok());
-    let (key, text) = (key(context, name)?, decoded.as_deref().unwrap_or(&given));
+    let (key, text) = (key(context.worker, name)?, decoded.as_deref().unwrap_or(&given));
     PasswordPolicy::parse(text).map_err(|why| Refusal::MalformedList(why.into()))?;
-    let decide = |draft: &mut Draft<'_>| {
-        formats::demand(draft, FORMAT)?;
-        let keys = draft.keys_below(Table::Tenants, &FOLDER.0, None, POLICIES_MAX)?;
-        if keys.len() == POLICIES_MAX && !keys.contains(&key) {
-            return Err(Refusal::malformed(format!("there are {POLICIES_MAX} password policies: delete one first")));
-        }
-        Ok(draft.put(Table::Tenants, &key, Columns::default(), text.as_bytes())?)
-    };
-    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+    context.write_answer(|draft| put(draft, &key, text), |()| Ok(Answer::no_content())).await
+}
+
+fn put(draft: &mut Draft<'_>, key: &[u8], text: &str) -> Result<(), Refusal> {
+    formats::demand(draft, FORMAT)?;
+    let keys = draft.keys_below(Table::Tenants, &FOLDER.0, None, POLICIES_MAX)?;
+    if keys.len() == POLICIES_MAX && keys.iter().all(|known| known != key) {
+        return Err(Refusal::malformed(format!("there are {POLICIES_MAX} password policies: delete one first")));
+    }
+    Ok(draft.put(Table::Tenants, key, Columns::default(), text.as_bytes())?)
 }
 
 async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
-    let key = key(context, name)?;
+    let key = key(context.worker, name)?;
     context.write_answer(|draft| Ok(draft.remove(Table::Tenants, &key)?), |()| Ok(Answer::no_content())).await
 }

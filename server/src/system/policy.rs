@@ -1,5 +1,7 @@
 //! ACL policies: `sys/policies/acl`, and the older `sys/policy`.
 
+pub mod import;
+
 mod text;
 
 mod write;

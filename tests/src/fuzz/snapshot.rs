@@ -1,9 +1,12 @@
-//! The fuzz target for snapshots of Vault.
+//! The fuzz targets for snapshots of Vault, and for the long form of its tokens.
 
 use std::io::Write as _;
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_model::Secret;
+use keyward_server::core::token::imported::Long;
 use keyward_snapshot::{Sealed, Snapshot};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -25,6 +28,17 @@ pub fn vault_snapshot(bytes: &[u8]) {
         }
     }
     keyward_snapshot::check_key(&String::from_utf8_lossy(bytes));
+}
+
+/// Any bytes as the message in a long token.
+pub fn long_token(bytes: &[u8]) {
+    if let Some(long) = Long::read(&format!("hvs.{}", URL_SAFE_NO_PAD.encode(bytes))) {
+        assert!(long.stored().is_some_and(|stored| stored.len() < bytes.len()));
+    }
+}
+
+pub(super) fn long_tokens() -> Vec<Vec<u8>> {
+    vec![[vec![8, 1], field(2, &[7; 32]), field(3, &field(1, b"hvs.0123456789abcdefghijklmn"))].concat()]
 }
 
 pub(super) fn corpus() -> Vec<Vec<u8>> {

@@ -78,8 +78,7 @@ fn check(rows: &mut impl Rows, mount: Id, given: &Given, now: Timestamp) -> Resu
     if given.secret_id.expose().is_empty() {
         return Err(Refusal::malformed("missing secret_id"));
     }
-    let owner = role.as_ref().map_or(Id::ZERO, |role| role.id);
-    let key = rows::secret_id_key(rows.keyring(), owner, given.secret_id.expose());
+    let key = rows::secret_id_key(rows.keyring(), role.as_ref(), given.secret_id.expose());
     let secret = rows::secret_id(rows, &key)?.filter(|secret| !secret.is_expired(now));
     let (Some(role), Some(secret)) = (role, secret) else { return Err(wrong) };
     secret.admit(given.source)?;

@@ -17,6 +17,8 @@ mod secret_ids;
 
 mod login;
 
+mod import;
+
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
@@ -28,6 +30,7 @@ pub static ENGINE: Engine = Engine {
     kind: "approle",
     endpoints: &[ENDPOINTS, settings::ENDPOINTS],
     refuses: Some(|path, _| role_in(path).is_some_and(|name| !is_name(name))),
+    imports: import::IMPORTERS,
     renew: Some(login::renew),
     holders: Some(Holders {
         noun: "role",

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::core::login::Settings;
 use crate::core::login::settings;
 use crate::core::refusal::Refusal;
+use crate::import::Hidden;
 
 /// What a write of a role declares beside the settings of its tokens.
 const OWN_FIELDS: [Field; 10] = [
@@ -49,6 +50,9 @@ pub(super) struct Role {
     pub local_secret_ids: bool,
     /// What its tokens may be.
     pub token: Settings,
+    /// Of a role that came from a Vault: the key under which its secret ids are hashed first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hmac_key: Option<Hidden>,
 }
 
 /// All parameters that a write of a role takes.
@@ -69,6 +73,7 @@ impl Role {
             secret_id_ttl_s: 0,
             local_secret_ids: false,
             token: Settings::default(),
+            hmac_key: None,
         }
     }
 

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_crypto::Keyring;
-use keyward_model::{Id, SecretBytes, Table};
+use keyward_model::{Id, Secret, SecretBytes, Table};
 use keyward_state::Draft;
 use keyward_state::draft::{Columns, Opened, open};
 use keyward_state::error::storage;
@@ -14,6 +15,7 @@ use keyward_state::keys::Keys;
 use keyward_state::tree::Tree;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use sha2::Sha256;
 
 use super::role::Role;
 use super::secret_id::SecretId;
@@ -155,9 +157,18 @@ pub(super) fn role_names(worker: &Worker, mount: Id) -> Result<Vec<String>, Refu
     Ok(names(mount).list(&*worker.app.barrier.keyring()?, worker.reader(), ROLES)?)
 }
 
-/// The key of a role's secret id.
-pub(super) fn secret_id_key(keyring: &Keyring, role: Id, secret_id: &str) -> Key {
-    let text = SecretBytes::new([b"approle secret id ", &role.0[..], secret_id.as_bytes()].concat());
+/// The key of a role's secret id; without a role, one that leads nowhere.
+pub(super) fn secret_id_key(keyring: &Keyring, role: Option<&Role>, secret_id: &str) -> Key {
+    let own_key =
+        role.and_then(|role| Hmac::<Sha256>::new_from_slice(role.hmac_key.as_ref()?.expose().as_bytes()).ok());
+    let hashed = own_key.map(|mac| Secret::new(hex::encode(mac.chain_update(secret_id).finalize().into_bytes())));
+    let digest = hashed.as_ref().map_or(secret_id, |hashed| hashed.expose());
+    digest_key(keyring, role.map_or(Id::ZERO, |role| role.id), digest)
+}
+
+/// The same by what stands for the secret id in its role, see [`Digest`](super::secret_id::Digest).
+pub(super) fn digest_key(keyring: &Keyring, role: Id, digest: &str) -> Key {
+    let text = SecretBytes::new([b"approle secret id ", &role.0[..], digest.as_bytes()].concat());
     keyring.token_hash(text.expose())
 }
 

@@ -55,6 +55,8 @@ pub(super) struct SecretId {
 pub(super) enum Digest {
     /// HMAC-SHA-256 under the keyring's key of tokens, over the role's id and the secret id.
     Keyring,
+    /// The same, with the hex of HMAC-SHA-256 under the role's own key in place of the secret id.
+    RoleKey,
 }
 
 /// What is left of a secret id after a log-in.
@@ -105,7 +107,7 @@ impl SecretId {
         )?;
         let ttl_s = ttl_s.min(ttl_max_s);
         Ok(Self {
-            digest: Digest::Keyring,
+            digest: if role.hmac_key.is_some() { Digest::RoleKey } else { Digest::Keyring },
             accessor,
             created: now,
             updated: now,

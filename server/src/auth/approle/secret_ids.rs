@@ -42,7 +42,7 @@ async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>, fields:
                 rows::role(draft, mount.id, &name)?.ok_or_else(|| Refusal::AbsentBecause(no_role(&name).into()))?;
             let now = draft.now();
             let secret = SecretId::asked(context.params, &role, accessor.clone(), mount.max_lease(), now)?;
-            let key = rows::secret_id_key(draft.keyring(), role.id, text.expose());
+            let key = rows::secret_id_key(draft.keyring(), Some(&role), text.expose());
             if let Some(before) = rows::secret_id(draft, &key)? {
                 if !before.is_expired(now) {
                     return Err(Refusal::Unnamed("failed to store secret_id: SecretID is already registered".into()));
@@ -76,7 +76,7 @@ pub(super) fn look_up(context: &Context<'_>, name: &str) -> Result<Answer, Refus
     let text = given(context, "secret_id")?;
     let role = role(context, name)?;
     let mut rows = Seen::by(context.worker)?;
-    let key = rows::secret_id_key(rows.keyring(), role.id, text.expose());
+    let key = rows::secret_id_key(rows.keyring(), Some(&role), text.expose());
     Ok(shown(context, rows::secret_id(&mut rows, &key)?, SECRET_ID))
 }
 
@@ -95,7 +95,7 @@ pub(super) fn look_up_accessor(context: &Context<'_>, name: &str) -> Result<Answ
 pub(super) async fn destroy(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let text = given(context, "secret_id")?;
     let role = role(context, name)?;
-    let key = rows::secret_id_key(&*context.keys()?, role.id, text.expose());
+    let key = rows::secret_id_key(&*context.keys()?, Some(&role), text.expose());
     remove(context, &key).await
 }
 

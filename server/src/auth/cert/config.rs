@@ -2,12 +2,15 @@
 
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
+use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::auth::entries;
+use crate::auth::import::prepared;
 use crate::auth::text::set;
 use crate::core::context::Context;
+use crate::core::import::{At, Given, Prepared};
 use crate::core::refusal::Refusal;
 
 /// Under the names of the parameters.
@@ -19,6 +22,15 @@ pub(super) struct Config {
     pub(super) enable_identity_alias_metadata: bool,
     /// Kept for clients that compare it.
     ocsp_cache_size: i64,
+}
+
+impl Config {
+    fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        set(&mut self.disable_binding, params.bool("disable_binding")?);
+        set(&mut self.enable_identity_alias_metadata, params.bool("enable_identity_alias_metadata")?);
+        set(&mut self.ocsp_cache_size, params.int("ocsp_cache_size")?);
+        Ok(())
+    }
 }
 
 pub(super) fn current(context: &Context<'_>) -> Result<Config, Refusal> {
@@ -33,10 +45,14 @@ pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
     let (params, mount) = (context.params, context.mount()?.id);
     let decide = |draft: &mut Draft<'_>| {
         let mut config: Config = entries::get(draft, mount, entries::CONFIG)?.unwrap_or_default();
-        set(&mut config.disable_binding, params.bool("disable_binding")?);
-        set(&mut config.enable_identity_alias_metadata, params.bool("enable_identity_alias_metadata")?);
-        set(&mut config.ocsp_cache_size, params.int("ocsp_cache_size")?);
+        config.update(params)?;
         entries::put(draft, mount, entries::CONFIG, &config)
     };
     context.write_answer(decide, |()| Ok(Answer::no_content())).await
+}
+
+pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let mut config = Config::default();
+    config.update(&given.params(&[])?.0)?;
+    prepared(at, config, None)
 }

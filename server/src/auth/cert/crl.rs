@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keyward_wire::fields::Field;
+use keyward_wire::fields::{Field, Params};
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
@@ -11,9 +11,10 @@ use serde_json::{Map, Value, json};
 use x509_parser::prelude::X509Certificate;
 
 use crate::auth::entries::{self, Entry};
+use crate::auth::import::prepared;
 use crate::auth::text::{given, pem, quoted, unsupported};
 use crate::core::app::Worker;
-use crate::core::context::Context;
+use crate::core::import::{At, Given, Prepared};
 use crate::core::login::parsed::Parsed;
 use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
@@ -34,11 +35,11 @@ impl Entry for Crl {
         vec![Field::captured("name"), Field::text("crl"), Field::text("url")]
     }
 
-    fn update(&mut self, context: &Context<'_>, _: &str) -> Result<Vec<String>, Refusal> {
-        if !given(context.params, "url")?.is_empty() {
+    fn update(&mut self, params: &Params<'_>, _: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
+        if !given(params, "url")?.is_empty() {
             return Err(unsupported("fetching a CRL from a URL", "give the list in 'crl'"));
         }
-        let text = pem(&given(context.params, "crl")?);
+        let text = pem(&given(params, "crl")?);
         let unreadable = || Refusal::malformed("failed to parse CRL: give it in 'crl', as PEM");
         let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
         self.serials.clear();
@@ -80,4 +81,9 @@ impl Revoked {
     pub(super) fn list_with(&self, serial: &str) -> Option<&str> {
         self.0.iter().find(|(_, list)| list.serials.contains(serial)).map(|(name, _)| name.as_str())
     }
+}
+
+/// A list that comes from a Vault, which kept only its serial numbers.
+pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    prepared(at, given.read::<Crl>()?, None)
 }

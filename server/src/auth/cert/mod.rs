@@ -15,6 +15,7 @@ mod chain;
 mod login;
 
 use super::entries::{self, logs_in, reads, writes};
+use super::import;
 use crate::core::endpoint::{Act, Endpoint, Engine};
 
 const KIND: &str = "cert";
@@ -23,6 +24,11 @@ const KIND: &str = "cert";
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[ENDPOINTS, &ROLES, &CRLS],
+    imports: &[
+        import::rows(entries::CONFIG, config::import),
+        import::rows("certs/", import::entry::<role::Role>),
+        import::rows("crls/", crl::import),
+    ],
     renew: Some(login::renew),
     ..entries::method::<role::Role>()
 };

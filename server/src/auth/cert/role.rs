@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use keyward_wire::fields::Field;
+use keyward_wire::fields::{Field, Params};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::leaf::{self, Leaf};
 use crate::auth::entries::{self, Entry, TokenRole};
 use crate::auth::text::{glob, pem, quoted, set, unsupported};
-use crate::core::context::Context;
 use crate::core::login::Settings;
+use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
 
 const FIELDS: [Field; 13] = [
@@ -64,14 +64,13 @@ impl Entry for Role {
         entries::role_fields(&FIELDS)
     }
 
-    fn update(&mut self, context: &Context<'_>, name: &str) -> Result<Vec<String>, Refusal> {
-        let params = context.params;
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal> {
         if params.bool("ocsp_enabled")? == Some(true) {
             return Err(unsupported("OCSP", "write a revocation list to crls/NAME"));
         }
         // The oldest name of `token_ttl`; the newer ones win.
         set(&mut self.token.ttl_s, params.duration("lease")?);
-        let warnings = entries::update_token(context, &mut self.token)?;
+        let warnings = entries::update_token(params, mount, &mut self.token)?;
         set(&mut self.certificate, params.string("certificate")?);
         set(&mut self.display_name, params.string("display_name")?);
         set(&mut self.allowed_names, params.strings("allowed_names")?);

@@ -12,9 +12,11 @@ use serde_json::json;
 
 use super::issuer::{Keys, WELL_KNOWN};
 use crate::auth::entries;
+use crate::auth::import::prepared;
 use crate::auth::jose::is_algorithm;
 use crate::auth::text::{credential, given, unsupported};
 use crate::core::context::Context;
+use crate::core::import::{At, Given, Prepared};
 use crate::core::refusal::Refusal;
 use crate::peers::secret_text;
 
@@ -169,4 +171,11 @@ pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
     context
         .write_answer(decide, |()| Ok(context.with_parameter_warnings(Answer::warned(warnings.clone()), &FIELDS)))
         .await
+}
+
+pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (params, note) = given.params(&FIELDS)?;
+    let mut config = Config::given(&params)?;
+    config.public.namespace_in_state = params.bool("namespace_in_state")?.unwrap_or(true);
+    prepared(at, config, note)
 }

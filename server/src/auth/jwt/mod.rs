@@ -18,6 +18,7 @@ use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
 use super::entries::{self, logs_in, reads, writes};
+use super::import;
 use crate::core::endpoint::{Act, Endpoint, Engine, Guard, Told};
 
 /// The method under the name for machines.
@@ -25,7 +26,11 @@ pub static JWT: Engine = Engine { kind: "jwt", ..METHOD };
 /// The same method under the name for people: rules see its callers as users.
 pub static OIDC: Engine = Engine { kind: "oidc", ..METHOD };
 
-const METHOD: Engine = Engine { endpoints: &[ENDPOINTS, &ROLES], ..entries::method::<role::Role>() };
+const METHOD: Engine = Engine {
+    endpoints: &[ENDPOINTS, &ROLES],
+    imports: &[import::rows(entries::CONFIG, config::import), import::rows("role/", import::entry::<role::Role>)],
+    ..entries::method::<role::Role>()
+};
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "jwt.login", act: Act::Login(|context, _| Box::pin(login::login(context))), ..logs_in("jwt") },

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use crate::auth::entries::{self, Entry, TokenRole};
 use crate::auth::text::{given, set, unsupported};
-use crate::core::context::Context;
 use crate::core::login::Settings;
+use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
 
 const FIELDS: [Field; 21] = [
@@ -92,14 +92,13 @@ impl Entry for Role {
     }
 
     /// `role_type` and `bound_claims_type` return to their defaults if they are not given, as in OpenBao.
-    fn update(&mut self, context: &Context<'_>, _: &str) -> Result<Vec<String>, Refusal> {
-        let params = context.params;
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
         self.role_type = match given(params, "role_type")?.as_str() {
             "" | "oidc" => Kind::Oidc,
             "jwt" => Kind::Jwt,
             other => return Err(Refusal::malformed(format!("invalid 'role_type': {other}"))),
         };
-        let mut warnings = entries::update_token(context, &mut self.token)?;
+        let mut warnings = entries::update_token(params, mount, &mut self.token)?;
         self.bound_claims_type = match given(params, "bound_claims_type")?.as_str() {
             "" | "string" => Matching::String,
             "glob" => Matching::Glob,

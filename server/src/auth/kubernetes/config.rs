@@ -11,10 +11,12 @@ use serde_json::json;
 use super::api::Cluster;
 use super::pod;
 use crate::auth::entries;
+use crate::auth::import::prepared;
 use crate::auth::jose::KeySet;
 use crate::auth::remote::Trust;
 use crate::auth::text::{credential, given, unsupported};
 use crate::core::context::Context;
+use crate::core::import::{At, Given, Prepared};
 use crate::core::refusal::Refusal;
 use crate::peers::secret_text;
 
@@ -132,4 +134,11 @@ pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
     context
         .write_answer(|draft| entries::put(draft, mount, entries::CONFIG, &config), |()| Ok(Answer::no_content()))
         .await
+}
+
+pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (params, note) = given.params(&FIELDS)?;
+    let config = Config::given(&params)?;
+    let lacking = config.public.authority().err().map(|why| format!("nobody logs in until it is written anew: {why}"));
+    prepared(at, config, lacking.or(note))
 }

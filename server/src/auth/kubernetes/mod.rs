@@ -13,12 +13,18 @@ mod role;
 mod login;
 
 use super::entries::{self, logs_in, reads, writes};
+use super::import;
 use crate::core::endpoint::{Act, Endpoint, Engine};
 
 const KIND: &str = "kubernetes";
 
 /// The log-in method.
-pub static ENGINE: Engine = Engine { kind: KIND, endpoints: &[ENDPOINTS, &ROLES], ..entries::method::<role::Role>() };
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    endpoints: &[ENDPOINTS, &ROLES],
+    imports: &[import::rows(entries::CONFIG, config::import), import::rows("role/", import::entry::<role::Role>)],
+    ..entries::method::<role::Role>()
+};
 
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint {

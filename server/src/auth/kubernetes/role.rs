@@ -1,14 +1,14 @@
 //! `role/<name>`: which service accounts may log in, and what they get.
 
-use keyward_wire::fields::Field;
+use keyward_wire::fields::{Field, Params};
 use saphyr_parser::{Event, Parser};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::auth::entries::{self, Entry, TokenRole};
 use crate::auth::text::set;
-use crate::core::context::Context;
 use crate::core::login::Settings;
+use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
 
 const NAMES: &str = "bound_service_account_names";
@@ -60,8 +60,8 @@ impl Entry for Role {
         ])
     }
 
-    fn update(&mut self, context: &Context<'_>, _: &str) -> Result<Vec<String>, Refusal> {
-        let (params, warnings) = (context.params, entries::update_token(context, &mut self.token)?);
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
+        let warnings = entries::update_token(params, mount, &mut self.token)?;
         set(&mut self.names, params.strings(NAMES)?);
         set(&mut self.namespaces, params.strings(NAMESPACES)?);
         set(&mut self.selector, params.string(SELECTOR)?);

@@ -3,7 +3,7 @@
 mod role;
 
 use keyward_model::event::EventKind;
-use keyward_model::{Id, Table};
+use keyward_model::{Id, SecretBytes, Table};
 use keyward_policy::Operation;
 use keyward_state::error::storage;
 use keyward_state::tree::Tree;
@@ -16,6 +16,7 @@ use super::CHANGES;
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Told};
 use crate::core::formats;
+use crate::core::import::{At, Given, Importer, Prepared, unknown_form};
 use crate::core::refusal::Refusal;
 pub(super) use role::{Role, lesser};
 
@@ -57,6 +58,33 @@ const SETS: Told = Told { object: Some("token role"), ..Told::new(EventKind::Sys
 /// The first format whose members know what a role sets for its tokens: others would forget it when they change one.
 const FORMAT: u32 = 2;
 const NAME: Field = Field::captured("role_name");
+
+/// The roles of a Vault, by the parameters of a write.
+pub(super) const IMPORTER: Importer = Importer {
+    below: "roles/",
+    object: "imported token roles",
+    look: |draft, at| {
+        Ok(draft.get(Table::Entries, &rows(at.mount.id).key(draft.keyring(), at.name))?.map(|row| row.body))
+    },
+    prepare: import,
+    remove: |draft, at| Ok(draft.remove(Table::Entries, &rows(at.mount.id).key(draft.keyring(), at.name))?),
+    tell: None,
+};
+
+fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    if at.name.is_empty() || at.name.contains('/') {
+        return Err(unknown_form());
+    }
+    let ((params, note), mut role) = (given.params(&role::FIELDS)?, Role::default());
+    role.update(&params, at.mount.max_lease())?;
+    let body = role.encode()?;
+    let state = Some(SecretBytes::new(body.clone()));
+    let put = move |draft: &mut Draft<'_>| {
+        let key = rows(at.mount.id).key(draft.keyring(), at.name);
+        Ok(draft.put(Table::Entries, &key, Columns::default(), &body)?)
+    };
+    Ok(Prepared { state, note, ..Prepared::new(put) })
+}
 
 /// The rows of roles: entries of the token store's own mount.
 fn rows(mount: Id) -> Tree {

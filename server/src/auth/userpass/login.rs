@@ -62,7 +62,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
             return Err(Refusal::Forbidden("permission denied".into()));
         }
         if let Some(anew) = &proven.anew {
-            user.set_password(anew);
+            user.rehash(anew);
             user::put(draft, mount.id, &name, &user)?;
         }
         Ok(who(mount, &name, user.token))

@@ -8,6 +8,8 @@ mod users;
 
 mod login;
 
+mod import;
+
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
@@ -19,6 +21,7 @@ pub static ENGINE: Engine = Engine {
     kind: "userpass",
     endpoints: &[ENDPOINTS],
     refuses: Some(|path, _| user_in(path).is_some_and(|name| !is_name(name))),
+    imports: &[import::USER],
     renew: Some(login::renew),
     holders: Some(Holders { noun: "user", names: users::names, find: users::holder }),
     ..Engine::AUTH

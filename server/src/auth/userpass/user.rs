@@ -7,6 +7,7 @@ use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
 use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use crate::core::app::Worker;
 use crate::core::context::Context;
@@ -23,12 +24,25 @@ pub(super) struct User {
     password: String,
     /// What the tokens of log-ins may be.
     pub(super) token: Settings,
+    /// While the password is the one that came from a Vault: SHA-256 of its hash there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    imported: Option<String>,
 }
 
 impl User {
     /// One who may do nothing yet.
     pub(super) fn new(password: &PasswordHash) -> Self {
-        Self { password: password.text().to_owned(), token: Settings::default() }
+        Self { password: password.text().to_owned(), token: Settings::default(), imported: None }
+    }
+
+    /// The same with the password that it had in a Vault.
+    pub(super) fn imported(password: &PasswordHash) -> Self {
+        Self { imported: Some(hex::encode(Sha256::digest(password.text()))), ..Self::new(password) }
+    }
+
+    /// Changes with the password, and not when that is hashed anew.
+    pub(super) fn password_mark(&self) -> &str {
+        self.imported.as_deref().unwrap_or(&self.password)
     }
 
     /// What proves the user.
@@ -38,6 +52,12 @@ impl User {
 
     /// Gives another password.
     pub(super) fn set_password(&mut self, password: &PasswordHash) {
+        self.rehash(password);
+        self.imported = None;
+    }
+
+    /// Gives another hash of the same password.
+    pub(super) fn rehash(&mut self, password: &PasswordHash) {
         password.text().clone_into(&mut self.password);
     }
 }

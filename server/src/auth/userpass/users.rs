@@ -25,7 +25,7 @@ const NO_PASSWORD: Refusal =
     Refusal::Malformed(std::borrow::Cow::Borrowed("must provide either password or password_hash"));
 const ABSENT: Refusal = Refusal::Unnamed(std::borrow::Cow::Borrowed("username does not exist"));
 
-fn fields() -> Vec<Field> {
+pub(super) fn fields() -> Vec<Field> {
     [&[NAME][..], &PASSWORD[..], &settings::FIELDS[..], &OLD[..]].concat()
 }
 

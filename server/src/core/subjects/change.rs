@@ -214,7 +214,11 @@ fn set_members(draft: &mut Draft<'_>, of: Id, group: Id, wanted: &[Id]) -> Resul
     Ok(())
 }
 
-pub(super) fn put_member(draft: &mut Draft<'_>, of: Id, group: Id, member: Id) -> Result<(), Refusal> {
+/// Puts one member into a group.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn put_member(draft: &mut Draft<'_>, of: Id, group: Id, member: Id) -> Result<(), Refusal> {
     let columns = Columns { group: member.0.to_vec(), ..Columns::default() };
     Ok(draft.put(Table::Subjects, &rows::member_key(of, group, member), columns, b"")?)
 }

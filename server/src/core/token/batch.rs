@@ -127,6 +127,7 @@ pub fn open(keyring: &Keyring, text: &str) -> Option<(Token, Vec<u8>)> {
         entity: facts.entity,
         renewable: false,
         cubbyhole: Id::ZERO,
+        imported: None,
     };
     Some((token, facts.parent))
 }

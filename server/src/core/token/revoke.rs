@@ -8,7 +8,7 @@ use keyward_model::{Id, Table};
 use keyward_state::Draft;
 use keyward_state::tree::Tree;
 
-use super::{Token, get, put};
+use super::{Token, get, imported, put};
 use crate::core::refusal::Refusal;
 
 /// Most tokens and cubbyhole rows that one revocation removes, or children that it changes, in its own command.
@@ -36,6 +36,8 @@ pub fn revoke_tree(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<(), Refusal>
 /// # Errors
 /// A row cannot be read.
 pub fn revoke_some(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Result<bool, Refusal> {
+    let now = draft.now();
+    let lapsed = get(draft, key)?.is_some_and(|(token, _)| token.is_expired(now) && !token.is_withdrawn());
     let mut family = vec![key.to_vec()];
     while let Some(key) = family.last() {
         if *left == 0 || !draft.has_room(0) {
@@ -44,7 +46,7 @@ pub fn revoke_some(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Resul
         let children = draft.keys_in_group(Table::Tokens, key, *left)?;
         if !children.is_empty() {
             family.extend(children);
-        } else if remove(draft, &key.clone(), left)? {
+        } else if remove(draft, &key.clone(), lapsed, left)? {
             family.pop();
         }
     }
@@ -76,7 +78,7 @@ pub fn revoke_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> R
 /// A row cannot be read.
 pub fn revoke_one(draft: &mut Draft<'_>, key: &[u8]) -> Result<(), Refusal> {
     let mut left = REVOKE_ROWS_MAX;
-    remove(draft, key, &mut left).map(|_| ())
+    remove(draft, key, false, &mut left).map(|_| ())
 }
 
 /// Makes orphans of a token's children, as many as one command takes, and says whether it was all of them.
@@ -98,11 +100,15 @@ pub fn adopt(draft: &mut Draft<'_>, key: &[u8]) -> Result<bool, Refusal> {
 }
 
 /// Removes one token without children, once its cubbyhole is empty. `false` if `left` or the command was used up before.
-fn remove(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Result<bool, Refusal> {
+/// `lapsed`: it goes because its time, or that of an ancestor, is over.
+fn remove(draft: &mut Draft<'_>, key: &[u8], lapsed: bool, left: &mut usize) -> Result<bool, Refusal> {
     let Some((token, _)) = get(draft, key)? else { return Ok(true) };
     let entries = Tree { mount: token.cubbyhole, leaves: Table::Entries };
     if !entries.clear(draft, left, |_, _, _| Ok::<_, Refusal>(()))? || *left == 0 {
         return Ok(false);
+    }
+    if lapsed {
+        imported::lapse(draft, &token)?;
     }
     let accessor = draft.keyring().accessor_hash(token.accessor.as_bytes());
     draft.remove(Table::Accessors, &accessor)?;

@@ -18,6 +18,8 @@ mod list;
 
 mod shown;
 
+mod import;
+
 use keyward_model::Id;
 use keyward_policy::Operation;
 
@@ -39,6 +41,7 @@ pub static ENGINE: Engine = Engine {
         group_alias::ENDPOINTS,
         lookup::ENDPOINTS,
     ],
+    imports: import::IMPORTERS,
     ..Engine::SECRETS
 };
 

@@ -7,7 +7,7 @@ use keyward_state::tree::Tree;
 use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 
-use super::{current, damaged, erase_leaf};
+use super::{current, damaged, erase_leaf, place};
 use crate::core::refusal::Refusal;
 
 /// The group of a secret's row as long as it is as it came: each change puts the row in place without it.
@@ -30,6 +30,25 @@ pub fn put_as_it_came(draft: &mut Draft<'_>, key: &[u8], record: &SecretRecord) 
     let body = record.encode().map_err(damaged)?;
     let columns = Columns { group: AS_IT_CAME.to_vec(), head: record.head_blob(), ..Columns::default() };
     Ok(draft.put(Table::Secrets, key, columns, &body)?)
+}
+
+/// Lets a record that came take the place of the one that was `found` at `path`, if any, and gives the key for it. Values that it
+/// no longer has are erased; what rules ask of the secret stays.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn succeed(
+    draft: &mut Draft<'_>,
+    tree: Tree,
+    path: &str,
+    found: Option<(Vec<u8>, SecretRecord)>,
+    record: &mut SecretRecord,
+) -> Result<Vec<u8>, Refusal> {
+    let Some((key, known)) = found else { return place(draft, tree, path, record) };
+    let kept = record.blobs();
+    known.blobs().into_iter().filter(|blob| !kept.contains(blob)).for_each(|blob| draft.erase_version(blob));
+    record.attributes = known.attributes;
+    Ok(key)
 }
 
 /// Whether the group of a secret's row says that it is as it came.

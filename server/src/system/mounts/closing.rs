@@ -16,6 +16,7 @@ use super::{migration, put};
 use crate::core::app::Worker;
 use crate::core::credentials;
 use crate::core::endpoint::Reply;
+use crate::core::import::ledger;
 use crate::core::mounts::{Closed, Mount, decode, key_of};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
@@ -136,7 +137,7 @@ impl Closing {
                 if !tree.clear(draft, &mut left, erase)? {
                     return Ok(Left::Some);
                 }
-                if !migration::forget(draft, self.mount, &mut left)? {
+                if !migration::forget(draft, self.mount, &mut left)? || !ledger::clear(draft, self.mount, &mut left)? {
                     return Ok(Left::Some);
                 }
                 if mount.is_auth() {

@@ -10,6 +10,7 @@ use keyward_wire::json::Raw;
 
 use super::{check_place, check_reachable, current, plugin, put, shown};
 use crate::boot::accessor_of;
+use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::endpoint::{Engine, Stands};
 use crate::core::formats;
@@ -50,7 +51,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
         }
         None => None,
     };
-    check_rules(context, place, mount.scheme())?;
+    check_rules(context.worker, place, mount.scheme())?;
     let place = place.to_owned();
     context
         .write_answer(
@@ -77,9 +78,9 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
 ///
 /// # Errors
 /// They do not, and would hold no more.
-pub(super) fn check_rules(context: &Context<'_>, place: &str, scheme: &str) -> Result<(), Refusal> {
-    let (rules, keyring) = (Arc::clone(&context.worker.tables()?.rules), context.keys()?);
-    let mut seen = Seen { keyring: &keyring, reader: context.reader() };
+pub(super) fn check_rules(worker: &Worker, place: &str, scheme: &str) -> Result<(), Refusal> {
+    let (rules, keyring) = (Arc::clone(&worker.tables()?.rules), worker.app.barrier.keyring()?);
+    let mut seen = Seen { keyring: &keyring, reader: worker.reader() };
     rules.check_scheme(&mut seen, place.trim_end_matches('/'), scheme)
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let (from, to) = places(context)?;
     if let Some(mount) = context.worker.tables()?.mounts.get(&from) {
-        check_rules(context, &to, mount.scheme())?;
+        check_rules(context.worker, &to, mount.scheme())?;
     }
     let id = Id::random(context.worker.app.barrier.entropy());
     context

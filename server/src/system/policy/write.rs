@@ -11,7 +11,7 @@ use crate::core::policies::{self, Stored};
 use crate::core::refusal::Refusal;
 
 /// Longest policy name, in bytes.
-const NAME_BYTES_MAX: usize = 512;
+pub(super) const NAME_BYTES_MAX: usize = 512;
 
 /// The version that stands for "there must be none yet".
 const NONE_YET: i64 = -1;

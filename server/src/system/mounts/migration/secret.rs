@@ -82,7 +82,7 @@ impl Changed {
         let mut said = self.said.clone();
         for version in said.versions.iter_mut().filter(|version| !version.destroyed) {
             version.blob = match self.values.get(&version.number) {
-                None => held(known, version),
+                None => version.blob_in(known),
                 Some(value) => {
                     let blob = draft.reserve_blob();
                     draft.put_version(blob, id, version.number, value.expose());
@@ -91,19 +91,7 @@ impl Changed {
             };
         }
         let mut record = SecretRecord::imported(id, said, draft.now());
-        let key = match found {
-            None => kv2::place(draft, tree, path, &record)?,
-            Some((key, known)) => {
-                let kept = record.blobs();
-                known
-                    .blobs()
-                    .into_iter()
-                    .filter(|blob| !kept.contains(blob))
-                    .for_each(|blob| draft.erase_version(blob));
-                record.attributes = known.attributes;
-                key
-            }
-        };
+        let key = kv2::succeed(draft, tree, path, found, &mut record)?;
         kv2::put_as_it_came(draft, &key, &record)
     }
 }
@@ -124,7 +112,7 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refus
     let mut missing = Vec::new();
     let mut deleted = 0;
     for version in said.versions.iter_mut().filter(|version| !version.destroyed) {
-        version.blob = held(known.as_ref(), version);
+        version.blob = version.blob_in(known.as_ref());
         if version.blob.is_none() && is_deleted(version) {
             deleted += 1;
         } else if version.blob.is_none() {
@@ -163,7 +151,7 @@ pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<Came, Ref
     let Some(known) = known(source, path)? else { return noted("is not here yet") };
     let mut said = imported(found);
     for version in &mut said.versions {
-        version.blob = held(Some(&known), version).filter(|_| !version.destroyed);
+        version.blob = version.blob_in(Some(&known)).filter(|_| !version.destroyed);
     }
     if !is_same(&known, &said, source.worker.app.barrier.judged_at()) {
         return noted("changed in the store since it was copied");
@@ -217,12 +205,6 @@ fn is_same(known: &SecretRecord, said: &Imported, now: Timestamp) -> bool {
         }
     }
     again == *known
-}
-
-/// Where the value of a version lies here, if it does: versions do not change, but a secret may have been made anew.
-fn held(known: Option<&SecretRecord>, version: &ImportedVersion) -> Option<u64> {
-    let known = known?.version(version.number)?;
-    (known.created == version.created && known.status != Status::Destroyed).then_some(known.blob)
 }
 
 fn size(said: &Imported) -> Size {

@@ -1,0 +1,168 @@
+//! Entities, aliases and groups that come from a Vault. They keep their ids: tokens, templates and metadata name them so.
+
+use keyward_model::{Id, SecretBytes, Table, Timestamp};
+use keyward_state::{Columns, Draft};
+
+use crate::core::import::ledger::Ledger;
+use crate::core::import::{At, Given, Importer, Prepared, id_of, mount_of, state_of, unknown_form, waits};
+use crate::core::refusal::Refusal;
+use crate::core::subjects::records::{Alias, Entity, Group, GroupAlias, GroupKind, Place};
+use crate::core::subjects::{above, change, rows, rules};
+use crate::import::content;
+
+/// Each membership is a thing of its own, so that one added there and one removed here do not conflict.
+pub(super) const IMPORTERS: &[Importer] = &[
+    Importer {
+        below: "entity/id/",
+        object: "imported entities",
+        look: |draft, at| {
+            let found = rows::entity(draft, id_of(at.name)?)?;
+            found.map(|entity| state_of(&Entity { updated: Timestamp(0), ..entity })).transpose()
+        },
+        prepare: entity,
+        remove: remove_entity,
+        tell: None,
+    },
+    Importer {
+        below: ALIASES,
+        object: "imported aliases",
+        look: |draft, at| {
+            let found = rows::alias(draft, id_of(at.name)?)?;
+            found.map(|alias| state_of(&(alias.entity, alias.place, alias.custom_metadata))).transpose()
+        },
+        prepare: alias,
+        remove: |draft, at| {
+            rows::alias(draft, id_of(at.name)?)?.map_or(Ok(()), |found| change::remove_alias(draft, &found))
+        },
+        tell: None,
+    },
+    Importer {
+        below: "group/id/",
+        object: "imported groups",
+        look: |draft, at| {
+            let found = rows::group(draft, id_of(at.name)?)?;
+            found.map(|group| state_of(&Group { updated: Timestamp(0), ..group })).transpose()
+        },
+        prepare: group,
+        remove: |draft, at| change::remove_group(draft, id_of(at.name)?),
+        tell: None,
+    },
+    Importer {
+        below: "group-member/",
+        object: "imported members of groups",
+        look: |draft, at| Ok(draft.get(Table::Subjects, &Membership::named(at.name)?.key())?.map(|row| row.body)),
+        prepare: |at, _| {
+            let membership = Membership::named(at.name)?;
+            Ok(Prepared {
+                state: Some(SecretBytes::new(Vec::new())),
+                ..Prepared::new(move |draft| membership.put(draft))
+            })
+        },
+        remove: |draft, at| Ok(draft.remove(Table::Subjects, &Membership::named(at.name)?.key())?),
+        tell: None,
+    },
+];
+
+const ALIASES: &str = "entity-alias/id/";
+
+fn entity<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let content::Entity { name, policies, metadata, disabled, created, merged } = given.read()?;
+    let (id, policies) = (id_of(at.name)?, rules::policies(&policies)?);
+    let merged = merged.iter().map(|id| id_of(id)).collect::<Result<_, _>>()?;
+    let entity = Entity { id, name, policies, metadata, disabled, created, updated: created, merged };
+    Ok(Prepared::new(move |draft| {
+        change::put_entity(draft, &Entity { updated: draft.now(), ..entity.clone() })?;
+        for merged in &entity.merged {
+            draft.put(Table::Subjects, &rows::key(rows::MERGED, *merged), Columns::default(), &id.0)?;
+        }
+        Ok(())
+    }))
+}
+
+/// Its aliases go with it. If it was merged into another at the source, they come again as that one's.
+fn remove_entity(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
+    let id = id_of(at.name)?;
+    for alias in rows::belongings(draft, id)?.aliases {
+        Ledger::forget(draft, at.source, &format!("{}{ALIASES}{}", at.mount.path, alias.to_uuid()))?;
+    }
+    change::remove_entity(draft, id)
+}
+
+fn alias<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let given: content::Alias = given.read()?;
+    let (id, entity) = (id_of(at.name)?, id_of(&given.owner)?);
+    Ok(Prepared::new(move |draft| {
+        rows::entity(draft, entity)?.ok_or(waits("its entity is not here"))?;
+        let alias = Alias {
+            id,
+            entity,
+            place: place(draft, at, &given)?,
+            custom_metadata: given.custom_metadata.clone(),
+            metadata: given.metadata.clone(),
+            created: given.created,
+            updated: draft.now(),
+            merged_from: Vec::new(),
+        };
+        change::put_alias(draft, &alias)
+    }))
+}
+
+fn group<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let content::Group { name, external, policies, metadata, alias, created } = given.read()?;
+    let (id, policies) = (id_of(at.name)?, rules::policies(&policies)?);
+    let kind = if external { GroupKind::External } else { GroupKind::Internal };
+    let group = Group { id, name, kind, policies, metadata, alias: None, created, updated: created };
+    Ok(Prepared::new(move |draft| {
+        let alias = match &alias {
+            None => None,
+            Some((id, given)) => {
+                let (id, place, created) = (id_of(id)?, place(draft, at, given)?, given.created);
+                Some(GroupAlias { id, place, created, updated: created })
+            }
+        };
+        change::put_group(draft, &Group { alias, updated: draft.now(), ..group.clone() })
+    }))
+}
+
+fn place(draft: &mut Draft<'_>, at: At<'_>, alias: &content::Alias) -> Result<Place, Refusal> {
+    let mount = mount_of(draft, at, &alias.mount)?.filter(|mount| mount.is_auth());
+    Ok(Place::at(&mount.ok_or(waits("the log-in method of the alias is not here"))?, &alias.name))
+}
+
+/// That an entity or a group is in a group.
+#[derive(Clone, Copy)]
+struct Membership {
+    of: Id,
+    group: Id,
+    member: Id,
+}
+
+impl Membership {
+    /// `<group>/entity/<id>` or `<group>/group/<id>`.
+    fn named(name: &str) -> Result<Self, Refusal> {
+        let (of, (group, member)) = match (name.split_once("/entity/"), name.split_once("/group/")) {
+            (Some(ids), _) => (rows::ENTITY_MEMBERS, ids),
+            (_, Some(ids)) => (rows::GROUP_MEMBERS, ids),
+            _ => return Err(unknown_form()),
+        };
+        Ok(Self { of, group: id_of(group)?, member: id_of(member)? })
+    }
+
+    fn key(self) -> Vec<u8> {
+        rows::member_key(self.of, self.group, self.member)
+    }
+
+    fn put(self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        let Self { of, group, member } = self;
+        rows::group(draft, group)?.ok_or(waits("the group is not here"))?;
+        if of == rows::ENTITY_MEMBERS {
+            rows::entity(draft, member)?.ok_or(waits("the member is not here"))?;
+        } else {
+            rows::group(draft, member)?.ok_or(waits("the member is not here"))?;
+            if above::closes_circle(group, &[member], |of| Ok::<_, Refusal>(rows::belongings(draft, of)?.groups))? {
+                return Err(Refusal::malformed("a group cannot be in itself, nor in a group that it contains"));
+            }
+        }
+        change::put_member(draft, of, group, member)
+    }
+}
