@@ -209,10 +209,26 @@ pub(crate) fn agreed(question: &str, expected: &str) -> Result<bool, CliError> {
     if !io::stdin().is_terminal() || ALONE.load(Ordering::Relaxed) {
         return Ok(false);
     }
+    Ok(line(question)? == expected)
+}
+
+/// Whether somebody at the terminal says yes.
+///
+/// # Errors
+/// The terminal cannot be read.
+pub(crate) fn says_yes(question: &str) -> Result<bool, CliError> {
+    Ok(matches!(line(question)?.to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// What somebody at the terminal answers, without the blanks around it.
+///
+/// # Errors
+/// The terminal cannot be read.
+pub(crate) fn line(question: &str) -> Result<String, CliError> {
     let mut answer = String::new();
     let asked = write!(io::stderr(), "{question}: ").and_then(|()| io::stdin().read_line(&mut answer));
     asked.map_err(|error| CliError::Local(format!("cannot read from the terminal: {error}")))?;
-    Ok(answer.trim() == expected)
+    Ok(answer.trim().to_owned())
 }
 
 /// A whole file that will be parsed, or standard input for `-`; without a byte-order mark.

@@ -1,5 +1,7 @@
 //! `migrate`: the secrets of a mount that stand in another store come to stand here. The server does it; this command shows how far
-//! it is, and may be stopped and begun again.
+//! it is, and may be stopped and begun again. `migrate open` takes a whole Vault from its snapshot instead.
+
+mod open;
 
 use std::time::{Duration, Instant};
 
@@ -20,9 +22,11 @@ const DIFFERENT: u8 = 1;
 /// The steps of a migration, in their order.
 #[derive(Subcommand, Debug)]
 #[command(
-    after_help = "The server does the work: stop this command and it goes on; run it again to see how far it is.\n\nExample:\n  keyward migrate plan legacy\n  keyward migrate copy legacy\n  keyward migrate verify legacy\n  keyward migrate switch legacy"
+    after_help = "From a snapshot of Vault or OpenBao:\n  keyward migrate open vault.snap\n\nFor a mount in front of a running store, the server does the work: stop this command and it goes on; run it again to see how far it is.\n  keyward migrate plan legacy\n  keyward migrate copy legacy\n  keyward migrate verify legacy\n  keyward migrate switch legacy"
 )]
 pub(crate) enum Command {
+    /// Take over secrets, policies, tokens and log-ins from a snapshot of Vault or OpenBao
+    Open(Box<open::Open>),
     /// Show what there is to take over, and what stands in the way; changes nothing
     Plan(Mount),
     /// Copy all secrets, or what changed since the last time; the mount goes on answering from its store
@@ -71,6 +75,7 @@ pub(crate) struct Finish {
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let (step, mount) = match command {
+        Command::Open(arguments) => return open::run(session, arguments),
         Command::Plan(of) => return plan(session, &client, trim(&of.mount)),
         Command::Copy(of) => ("copy", &of.mount),
         Command::Verify(of) => ("verify", &of.mount),

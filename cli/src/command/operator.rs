@@ -1,6 +1,6 @@
 //! `operator`: the life of the seal, the keyring and the cluster.
 
-mod init;
+pub(super) mod init;
 
 mod unseal;
 

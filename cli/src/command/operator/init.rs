@@ -1,15 +1,17 @@
 //! `operator init`: the keys of a new server.
 
 use clap::Args;
+use keyward_model::Secret;
 use serde_json::{Map, Value, json};
 
+use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
 use crate::output::{Format, cell};
 
 /// How the key is shared out.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct Init {
     /// Shares of the key, for a server that people open by shares [default: 5]
     #[arg(long, short = 'n', value_name = "NUMBER")]
@@ -54,8 +56,30 @@ fn status(session: &mut Session) -> Result<(), CliError> {
     }
 }
 
-fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
+/// Initialises a server as the command does without flags, unseals it, and gives the root token. What is never shown again goes
+/// into `made` as soon as it exists, and with `show` also to the output.
+///
+/// # Errors
+/// Refused.
+pub(crate) fn and_unseal(session: &mut Session, show: bool, made: &mut Value) -> Result<Secret<String>, CliError> {
     let client = session.client_with(None)?;
+    let (asked, answer) = make_keys(&client, &Init::default())?;
+    *made = answer;
+    if show {
+        session.output.text(&format!("{}\n", shown(made)))?;
+        session.output.hint("Keep all of that: it is not shown again.");
+    }
+    let mut keys = made["keys_base64"].as_array().into_iter().flatten().chain(asked.get("passphrase"));
+    while client.get("sys/seal-status", &[])?.is_some_and(|status| status.body["sealed"] == json!(true))
+        && let Some(key) = keys.next()
+    {
+        client.put("sys/unseal", &json!({ "key": key }))?;
+    }
+    Ok(Secret::new(cell(&made["root_token"])))
+}
+
+/// What was asked, and the answer.
+fn make_keys(client: &Client, arguments: &Init) -> Result<(Value, Value), CliError> {
     let status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |answer| answer.body);
     let seal = &status["type"];
     if seal == "keyfile" && status["initialized"] == json!(false) {
@@ -77,24 +101,29 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
         body.insert("passphrase".into(), input::new_secret("passphrase")?.as_str().into());
     }
     let asked = Value::Object(body);
-    let mut answer = client.put("sys/init", &asked)?.body;
+    let answer = client.put("sys/init", &asked)?.body;
+    Ok((asked, answer))
+}
+
+/// Shares and root token, for people.
+fn shown(answer: &Value) -> String {
+    let mut text = String::new();
+    for (list, label) in [("keys_base64", "Unseal Key"), ("recovery_keys_base64", "Recovery Key")] {
+        for (index, share) in answer[list].as_array().into_iter().flatten().enumerate() {
+            text.push_str(&format!("{label} {}: {}\n", index + 1, cell(share)));
+        }
+    }
+    text + &format!("\nInitial Root Token: {}\n", cell(&answer["root_token"]))
+}
+
+fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
+    let (asked, mut answer) = make_keys(&session.client_with(None)?, arguments)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         add_names_of_vault(&mut answer, &asked);
         return session.output.document(&answer);
     }
-    let mut text = String::new();
-    let mut shares = |list: &Value, label: &str| {
-        let list = list.as_array().map(Vec::as_slice).unwrap_or_default();
-        for (index, share) in list.iter().enumerate() {
-            text.push_str(&format!("{label} {}: {}\n", index + 1, cell(share)));
-        }
-        list.len()
-    };
-    let keys = shares(&answer["keys_base64"], "Unseal Key");
-    shares(&answer["recovery_keys_base64"], "Recovery Key");
-    text.push_str(&format!("\nInitial Root Token: {}\n", cell(&answer["root_token"])));
-    session.output.text(&text)?;
-    if keys == 0 {
+    session.output.text(&shown(&answer))?;
+    if answer["keys_base64"].as_array().is_none_or(Vec::is_empty) {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
         let often = match asked["secret_threshold"].as_u64() {

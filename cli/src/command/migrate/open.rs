@@ -1,0 +1,178 @@
+//! `migrate open`: what a snapshot of Vault or OpenBao holds comes to this server.
+//!
+//! The file is opened here, so its unseal keys never reach the server. It is read twice: first the server only says what would
+//! happen, and after the question it happens.
+//!
+//! Reading order: `unlock` (from the file to a snapshot), `names` (where mounts and policies stand here), `thing`, `read` (from the
+//! snapshot to things), `rules` and `behind` (what is different here), `send`, `pass` (in which order), `report`.
+
+mod unlock;
+
+mod names;
+
+mod thing;
+
+mod read;
+
+mod rules;
+
+mod behind;
+
+mod send;
+
+mod pass;
+
+mod report;
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use clap::Args;
+use keyward_model::Clock as _;
+use keyward_server::clock::SystemClock;
+use keyward_server::import::{Begin, Hidden, Known, Source};
+use keyward_snapshot::Snapshot;
+use serde_json::{Value, json};
+
+use self::names::Names;
+use self::pass::Plan;
+use self::read::Reader;
+use self::report::Report;
+use self::send::Sender;
+use super::DIFFERENT;
+use crate::command::Session;
+use crate::command::operator::init;
+use crate::error::CliError;
+use crate::input;
+use crate::output::Format;
+
+/// Which snapshot, and how.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Shows what would come over, and at a terminal asks before anything changes. A later snapshot of the same Vault brings what \
+                  changed there, and leaves what changed here.\n\nExamples:\n  keyward migrate open vault.snap\n  keyward migrate open \
+                  -unseal-keys=keys.txt -dry-run vault.snap\n  keyward migrate open -mount=secret=vault-secret /var/lib/vault/data"
+)]
+pub(crate) struct Open {
+    /// The unseal keys, one a line, or what `vault operator init` printed; `-` is standard input [default: ask]
+    #[arg(long, value_name = "FILE")]
+    unseal_keys: Option<String>,
+    /// Only show what would come over
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask first; without a terminal nobody is asked
+    #[arg(long)]
+    yes: bool,
+    /// Put a mount at another path, and let the policies follow: secret=vault-secret, auth/approle=auth/vault-approle
+    #[arg(long, value_name = "THERE=HERE")]
+    mount: Vec<String>,
+    /// Give a policy another name, and let roles, users and tokens follow; the same name uses the policy that is here
+    #[arg(long, value_name = "THERE=HERE")]
+    policy: Vec<String>,
+    /// Replace what was made or changed here at this path, or with a `/` at its end below it
+    #[arg(long, value_name = "PATH")]
+    overwrite: Vec<String>,
+    /// Bring root tokens, too; only a root token may
+    #[arg(long)]
+    root_tokens: bool,
+    /// Go on although log-ins had a second factor, which they do not have here
+    #[arg(long)]
+    without_mfa: bool,
+    /// Go on although a later snapshot of this Vault was opened here: what came with that is taken back
+    #[arg(long)]
+    older: bool,
+    #[command(flatten)]
+    transit: unlock::Transit,
+    /// What `vault operator raft snapshot save` wrote, or the folder of a stopped Vault with `file` storage
+    file: PathBuf,
+}
+
+/// Opens the snapshot.
+///
+/// # Errors
+/// The file or the keys are wrong; refused; something was changed on both sides, or did not come as planned.
+pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
+    if session.global.only_shows() {
+        return Err(CliError::Usage("this command sends many requests; -dry-run shows what they would do".into()));
+    }
+    let client = session.client()?.plain();
+    let is_new = client.get("sys/init", &[])?.is_some_and(|answer| answer.body["initialized"] == json!(false));
+    let snapshot = unlock::open(session, open)?;
+    let mut sender = Sender::new((!is_new).then_some(client), &snapshot, &open.overwrite)?;
+    let known = sender.known()?;
+    check(&snapshot, &known, open)?;
+
+    let mut names = Names::new(&snapshot, known.source.unwrap_or_default(), open)?;
+    let now = SystemClock.now();
+    while !names.settle(&pass::clashes(&sender, &Reader::new(&snapshot, &names, open, now))?)? {}
+    let reader = Reader::new(&snapshot, &names, open, now);
+    let (plan, mut planned) = Plan::make(session, &sender, &reader)?;
+    names.refuse_strangers(&pass::strangers(&sender, &reader)?)?;
+    rules::compare(&reader, &known.mounts, &mut planned)?;
+    behind::name(&reader, &mut planned)?;
+
+    let is_table = session.output.format() == Format::Table && session.output.field().is_none();
+    if is_table {
+        session.output.text(&planned.table())?;
+    }
+    if open.dry_run {
+        return if is_table { Ok(()) } else { session.output.document(&planned.document(&snapshot, true)) };
+    }
+    let question = if is_new { "Initialise the server, and open it there? [y/N]" } else { "Open it here? [y/N]" };
+    if !open.yes && planned.changes_anything() && input::is_attended() && !input::says_yes(question)? {
+        return Err(CliError::Usage("nothing was changed".into()));
+    }
+
+    let (began, mut made) = (Instant::now(), Value::Null);
+    let mut done = planned.again();
+    let result = (|| {
+        if is_new {
+            let root = init::and_unseal(session, is_table, &mut made)?;
+            sender.connect(session.client_with(Some(root))?.plain());
+        }
+        let token_key = snapshot.token_hmac_key()?.map(Hidden);
+        let index = snapshot.about().raft_index.unwrap_or_default();
+        sender.begin(&Begin { source: Source { index, ..names.source() }, token_key })?;
+        plan.carry_out(session, &sender, &reader, &mut done)
+    })();
+    session.output.progress("");
+    if is_table && result.is_ok() {
+        session.output.text(&done.conclusion(&planned, began.elapsed()))?;
+    } else if !is_table && (result.is_ok() || !made.is_null()) {
+        let mut document = done.document(&snapshot, false);
+        (document["complete"], document["init"]) = (result.is_ok().into(), made);
+        session.output.document(&document)?;
+    }
+    if result.is_err() {
+        session.output.hint("a part may have come over; the same command goes on from there");
+    }
+    result?;
+    if done.needs_attention(&planned) { Err(CliError::Quiet(DIFFERENT)) } else { Ok(()) }
+}
+
+/// What somebody must have said that they want.
+fn check(snapshot: &Snapshot, known: &Known, open: &Open) -> Result<(), CliError> {
+    let last = known.source.as_ref().map_or(0, |source| source.index);
+    if let Some(index) = snapshot.about().raft_index.filter(|index| *index < last && !open.older) {
+        return Err(CliError::Server(format!(
+            "a later snapshot of this Vault was opened here (Raft index {last}; this one has {index}); nothing was changed\n\
+             this one would take back what came with that, and bring back tokens that were revoked since\n\
+             if that is what you want: -older"
+        )));
+    }
+    let enforced = snapshot.mfa_enforcements().map(|found| Ok(found?.name)).collect::<Result<Vec<_>, CliError>>()?;
+    if !enforced.is_empty() && !open.without_mfa {
+        return Err(CliError::Server(format!(
+            "log-ins of this Vault need a second factor ({}), and Keyward has none; nothing was changed\n\
+             to let these people in without one: -without-mfa",
+            Report::some_of(&enforced)
+        )));
+    }
+    Ok(())
+}
+
+impl From<keyward_snapshot::Error> for CliError {
+    fn from(error: keyward_snapshot::Error) -> Self {
+        Self::Local(crate::output::printable(&error.to_string()))
+    }
+}

@@ -1,0 +1,218 @@
+//! Which path a mount of the snapshot has here, and which name a policy. The server remembers both for later snapshots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_server::import::Source;
+use keyward_snapshot::Snapshot;
+
+use super::Open;
+use super::report::Report;
+use crate::command::trim;
+use crate::error::CliError;
+use crate::input;
+use crate::output::printable;
+
+/// Where the path of a mount stands within the paths of policies.
+const BEFORE_MOUNTS: [&str; 5] = ["", "sys/mounts/", "sys/internal/ui/mounts/", "sys/", "sys/leases/revoke-prefix/"];
+
+/// See the module.
+pub(super) struct Names {
+    /// With a slash at the end of both, and `auth/` before log-in methods.
+    mounts: BTreeMap<String, String>,
+    policies: BTreeMap<String, String>,
+    /// Paths of all mounts of the snapshot.
+    there: Vec<String>,
+}
+
+/// Something of the snapshot whose place is in use here.
+pub(super) enum Clash {
+    /// By its path there, and why.
+    Mount(String, String),
+    /// By its name there.
+    Policy(String),
+}
+
+impl Names {
+    /// What was chosen at earlier snapshots, and what the flags say.
+    ///
+    /// # Errors
+    /// A flag is malformed, or names no mount of the snapshot.
+    pub(super) fn new(snapshot: &Snapshot, before: Source, open: &Open) -> Result<Self, CliError> {
+        let methods = snapshot.auth_mounts().iter().map(|mount| format!("auth/{}", mount.path));
+        let there = snapshot.mounts().iter().map(|mount| mount.path.clone()).chain(methods).collect();
+        let mut names = Self { mounts: before.mounts, policies: before.policies, there };
+        for (from, to) in pairs("-mount", &open.mount)? {
+            let paths = [format!("{}/", trim(from)), format!("auth/{}/", trim(from))];
+            let Some(from) = paths.iter().find(|path| names.there.contains(path)) else {
+                let all = Report::some_of(&names.there);
+                return Err(CliError::Usage(format!("-mount: the snapshot has no mount `{from}`; it has {all}")));
+            };
+            names.move_mount(from, to)?;
+        }
+        for (from, to) in pairs("-policy", &open.policy)? {
+            names.rename_policy(from, to)?;
+        }
+        Ok(names)
+    }
+
+    /// What the server is to remember.
+    pub(super) fn source(&self) -> Source {
+        Source { index: 0, mounts: self.mounts.clone(), policies: self.policies.clone() }
+    }
+
+    /// Mounts that stand elsewhere here: their path there, and here.
+    pub(super) fn moved(&self) -> impl Iterator<Item = (&str, &str)> {
+        let moved = self.mounts.iter().filter(|(from, to)| from != to && self.there.contains(from));
+        moved.map(|(from, to)| (from.as_str(), to.as_str()))
+    }
+
+    /// A path, or a pattern of a policy, as it is here.
+    pub(super) fn path(&self, there: &str) -> String {
+        let path = there.strip_prefix('/').unwrap_or(there);
+        for (from, to) in self.moved() {
+            let (bare, to_bare) = (from.trim_end_matches('/'), to.trim_end_matches('/'));
+            // `secret*` is about this mount only if no other begins so.
+            let is_alone = self.there.iter().all(|other| other == from || !other.starts_with(bare));
+            for before in BEFORE_MOUNTS.iter().filter(|before| **before != "sys/" || from.starts_with("auth/")) {
+                if let Some(rest) = path.strip_prefix(before).and_then(|path| path.strip_prefix(bare))
+                    && (rest.is_empty() || rest.starts_with('/') || (rest == "*" && is_alone))
+                {
+                    return format!("{before}{to_bare}{rest}");
+                }
+            }
+        }
+        there.to_owned()
+    }
+
+    /// The name that a policy has here.
+    pub(super) fn policy<'a>(&'a self, there: &'a str) -> &'a str {
+        self.policies.get(there).map_or(there, String::as_str)
+    }
+
+    /// Whether somebody said that the policy of this name here is to stand for the snapshot's.
+    pub(super) fn shares_policy(&self, name: &str) -> bool {
+        self.policies.get(name).is_some_and(|here| here == name)
+    }
+
+    /// Whether nothing clashes. Otherwise somebody at the terminal is asked for other names, which are to be tried again.
+    ///
+    /// # Errors
+    /// Nobody is there to ask.
+    pub(super) fn settle(&mut self, clashes: &[Clash]) -> Result<bool, CliError> {
+        let mut lines = Vec::new();
+        for clash in clashes {
+            let (problem, flag, name) = match clash {
+                Clash::Mount(path, why) => {
+                    (format!("{path} cannot stand at {}: {why}", self.path(path)), "mount", trim(path))
+                }
+                Clash::Policy(name) => {
+                    (format!("another policy here is called `{}`", self.policy(name)), "policy", &**name)
+                }
+            };
+            let problem = printable(&problem);
+            let answer =
+                if input::is_attended() { input::line(&format!("{problem}\nanother name"))? } else { String::new() };
+            match clash {
+                _ if answer.is_empty() => {
+                    let other =
+                        name.strip_prefix("auth/").map_or(format!("vault-{name}"), |name| format!("auth/vault-{name}"));
+                    lines.push(printable(&format!("{problem}; give it another name, such as -{flag}={name}={other}")));
+                }
+                Clash::Mount(path, _) => self.move_mount(path, &answer)?,
+                Clash::Policy(name) => self.rename_policy(name, &answer)?,
+            }
+        }
+        if lines.is_empty() {
+            return Ok(clashes.is_empty());
+        }
+        if clashes.iter().any(|clash| matches!(clash, Clash::Policy(_))) {
+            lines.push(
+                "-policy=NAME=NAME uses the policy that is here; -overwrite=sys/policies/acl/NAME replaces it".into(),
+            );
+        }
+        Err(CliError::Server(format!(
+            "names of the snapshot are in use here; nothing was changed\n{}",
+            lines.join("\n")
+        )))
+    }
+
+    /// Stops where names that grant nothing in the snapshot would grant something here.
+    ///
+    /// # Errors
+    /// There are such names.
+    pub(super) fn refuse_strangers(&self, strangers: &BTreeSet<String>) -> Result<(), CliError> {
+        let Some(first) = strangers.first() else { return Ok(()) };
+        Err(CliError::Server(printable(&format!(
+            "roles, users or tokens of the snapshot name policies that it does not have, and that exist here: {}; nothing was changed\n\
+             to keep them without these rights: -policy={first}=vault-{first}\n\
+             to give them these rights: -policy={first}={first}",
+            Report::some_of(strangers)
+        ))))
+    }
+
+    fn move_mount(&mut self, from: &str, to: &str) -> Result<(), CliError> {
+        let to = match (from.starts_with("auth/"), trim(to).strip_prefix("auth/")) {
+            (true, name) => format!("auth/{}/", name.unwrap_or(trim(to))),
+            (false, None) => format!("{}/", trim(to)),
+            (false, Some(_)) => {
+                return Err(CliError::Usage(format!("{from} holds secrets, and cannot stand below auth/")));
+            }
+        };
+        if ["sys/", "identity/", "cubbyhole/", "auth/token/"].contains(&from) {
+            return Err(CliError::Usage(format!("{from} cannot stand elsewhere")));
+        }
+        if to.contains(['"', '\\', '*', '+', '{']) || to.contains(char::is_control) {
+            return Err(CliError::Usage(format!("policies cannot name a mount at `{}`", printable(&to))));
+        }
+        self.mounts.insert(from.to_owned(), to);
+        Ok(())
+    }
+
+    fn rename_policy(&mut self, from: &str, to: &str) -> Result<(), CliError> {
+        let (from, to) = (from.to_lowercase(), to.to_lowercase());
+        if to == "root" || from == "root" || (from != to && (from == "default" || to == "default")) {
+            return Err(CliError::Usage("-policy: `root` and `default` keep their names".into()));
+        }
+        self.policies.insert(from, to);
+        Ok(())
+    }
+}
+
+fn pairs<'a>(flag: &str, given: &'a [String]) -> Result<Vec<(&'a str, &'a str)>, CliError> {
+    let pair = |text: &'a String| {
+        let pair = text.split_once('=').map(|(from, to)| (from.trim(), to.trim()));
+        pair.filter(|(from, to)| !trim(from).is_empty() && !trim(to).is_empty())
+            .ok_or_else(|| CliError::Usage(format!("{flag} takes the name there and the name here, as in {flag}=a=b")))
+    };
+    given.iter().map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_follow_their_mounts() {
+        let there = ["secret/", "team/", "teams/", "auth/approle/", "policy/"].map(String::from).to_vec();
+        let mut names = Names { mounts: BTreeMap::new(), policies: BTreeMap::new(), there };
+        for (from, to) in [("secret/", "/old/"), ("team/", "secret"), ("auth/approle/", "vault"), ("policy/", "p")] {
+            names.move_mount(from, to).unwrap();
+        }
+        for (there, here) in [
+            ("secret/data/*", "old/data/*"),
+            ("/secret/data/a", "old/data/a"),
+            ("secret", "old"),
+            ("secret*", "old*"),
+            ("secrets/a", "secrets/a"),
+            ("team/a", "secret/a"),
+            ("team*", "team*"),
+            ("+/data/a", "+/data/a"),
+            ("sys/mounts/secret/tune", "sys/mounts/old/tune"),
+            ("auth/approle/role/+/secret-id", "auth/vault/role/+/secret-id"),
+            ("sys/auth/approle", "sys/auth/vault"),
+            ("sys/policy/a", "sys/policy/a"),
+        ] {
+            assert_eq!(names.path(there), here);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The two passes over a snapshot, and the order of things in them.
+//!
+//! Whatever restricts comes before whoever it restricts: policies and entities before roles and tokens. So a run that is cut off
+//! gives nobody more rights than the snapshot does.
+
+use std::collections::{BTreeSet, HashMap};
+
+use keyward_server::import::{Done, Outcome, content};
+
+use super::names::Clash;
+use super::read::{Reader, Sink};
+use super::report::Report;
+use super::send::{Queue, Scope, Sender};
+use super::thing::{Sort, State, Thing};
+use crate::command::Session;
+use crate::error::CliError;
+
+/// What the first pass found.
+pub(super) struct Plan {
+    /// What would become of each thing that the snapshot has, by the UUID of its mount and its name. `None`: it is not sent.
+    outcomes: Outcomes,
+    /// What came earlier and is gone there, in the order of its removal.
+    gone: Vec<(Scope, Vec<String>)>,
+}
+
+type Outcomes = HashMap<Option<String>, HashMap<String, Option<Outcome>>>;
+
+/// One pass.
+struct Pass<'a, 'b> {
+    session: &'a mut Session,
+    sender: &'a Sender<'b>,
+    report: &'a mut Report,
+    outcomes: &'a mut Outcomes,
+    /// Mounts in which something could not be read: what seems gone there may not be.
+    incomplete: BTreeSet<Option<String>>,
+    count: u64,
+}
+
+impl Plan {
+    /// Asks the server what would happen.
+    ///
+    /// # Errors
+    /// The snapshot cannot be read; refused.
+    pub(super) fn make(
+        session: &mut Session,
+        sender: &Sender<'_>,
+        reader: &Reader<'_>,
+    ) -> Result<(Self, Report), CliError> {
+        let (mut outcomes, mut report) = (Outcomes::new(), Report::default());
+        let mut pass = Pass {
+            session,
+            sender,
+            report: &mut report,
+            outcomes: &mut outcomes,
+            incomplete: BTreeSet::new(),
+            count: 0,
+        };
+        pass.all(reader)?;
+        let fixed = sender.names(None)?.names;
+        let mut gone = Vec::new();
+        for uuid in fixed.iter().filter_map(|name| name.strip_prefix("sys/mounts/")) {
+            let (came, uuid) = (sender.names(Some(uuid))?, Some(uuid.to_owned()));
+            let Some((path, engine)) = came.mount else { continue };
+            let is_refused = pass.outcome(None, &format!("sys/mounts/{}", uuid.as_deref().unwrap_or_default()))
+                == Some(Outcome::Refused);
+            if !is_refused && !(pass.incomplete.contains(&uuid) && !path.starts_with("auth/")) {
+                gone.push((Scope { uuid, path, engine: Some(engine), planned: None }, came.names));
+            }
+        }
+        gone.push((Scope::default(), fixed));
+        for (scope, names) in &mut gone {
+            names.retain(|name| pass.outcomes.get(&scope.uuid).is_none_or(|there| !there.contains_key(name)));
+            names.sort_by_key(|name| std::cmp::Reverse(Sort::of(scope.engine.as_deref(), name)));
+        }
+        pass.remove(&gone, |_| true)?;
+        session.output.progress("");
+        Ok((Self { outcomes, gone }, report))
+    }
+
+    /// Makes it happen. What is gone makes room first; a token may have children that go on, and a policy may still deny.
+    ///
+    /// # Errors
+    /// Refused as a whole.
+    pub(super) fn carry_out(
+        mut self,
+        session: &mut Session,
+        sender: &Sender<'_>,
+        reader: &Reader<'_>,
+        report: &mut Report,
+    ) -> Result<(), CliError> {
+        let mut pass =
+            Pass { session, sender, report, outcomes: &mut self.outcomes, incomplete: BTreeSet::new(), count: 0 };
+        let goes_last = |sort| matches!(sort, Sort::Token | Sort::Policy);
+        pass.remove(&self.gone, |sort| !goes_last(sort))?;
+        pass.all(reader)?;
+        pass.remove(&self.gone, goes_last)
+    }
+}
+
+impl Pass<'_, '_> {
+    fn all(&mut self, reader: &Reader<'_>) -> Result<(), CliError> {
+        let (fixed, mounts) = (Scope::default(), reader.mounts()?);
+        self.some(&fixed, |sink| mounts.iter().try_for_each(|mount| sink(mount.thing())))?;
+        self.some(&fixed, |sink| reader.policies(sink).and_then(|()| reader.settings(sink)))?;
+        self.some(&fixed, |sink| reader.identity(sink))?;
+        for mount in &mounts {
+            let (outcome, content) = (self.outcome(None, &mount.thing().name), &mount.content);
+            if matches!(outcome, Some(Outcome::Refused | Outcome::Taken)) {
+                continue;
+            }
+            let planned = matches!(outcome, Some(Outcome::New | Outcome::Updated)).then(|| content.clone());
+            let (uuid, engine) = (Some(mount.there.uuid.clone()), Some(content.kind.clone()));
+            self.some(&Scope { uuid, path: content.path.clone(), engine, planned }, |sink| {
+                reader.contents(mount, sink)
+            })?;
+        }
+        self.some(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))
+    }
+
+    fn remove(&mut self, gone: &[(Scope, Vec<String>)], is_due: impl Fn(Sort) -> bool) -> Result<(), CliError> {
+        for (scope, names) in gone {
+            let mut due = names.iter().filter(|name| is_due(Sort::of(scope.engine.as_deref(), name)));
+            self.some(scope, |sink| {
+                due.try_for_each(|name| {
+                    let mount = name.strip_prefix("sys/mounts/").filter(|_| scope.uuid.is_none());
+                    let mount = mount.and_then(|uuid| gone.iter().find(|(of, _)| of.uuid.as_deref() == Some(uuid)));
+                    sink(Thing {
+                        label: mount.map(|(of, _)| of.path.clone()),
+                        ..Thing::with(name.clone(), State::Gone)
+                    })
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Sends what `read` gives.
+    fn some(&mut self, scope: &Scope, read: impl FnOnce(Sink<'_>) -> Result<(), CliError>) -> Result<(), CliError> {
+        let mut queue = Queue::default();
+        read(&mut |thing| {
+            let is_secret = matches!(Sort::of(scope.engine.as_deref(), &thing.name), Sort::Kv1 | Sort::Kv2);
+            let planned = self.outcome(scope.uuid.as_ref(), &thing.name).filter(|_| is_secret);
+            match thing.state {
+                State::Comes { .. } if planned == Some(Outcome::Same) => {
+                    self.note(scope, thing, Some(Done { outcome: Outcome::Same, note: None }));
+                }
+                State::Comes { .. } | State::Gone => self.send(scope, queue.push(thing))?,
+                _ => self.note(scope, thing, None),
+            }
+            Ok(())
+        })?;
+        self.send(scope, queue.take())
+    }
+
+    fn send(&mut self, scope: &Scope, things: Vec<Thing>) -> Result<(), CliError> {
+        if things.is_empty() {
+            return Ok(());
+        }
+        for (done, thing) in self.sender.send(scope, &things)?.into_iter().zip(things) {
+            self.note(scope, thing, Some(done));
+        }
+        let doing = if self.sender.dry_run { "compared" } else { "sent" };
+        self.session.output.progress(&format!("{doing} {}", self.count));
+        Ok(())
+    }
+
+    fn note(&mut self, scope: &Scope, thing: Thing, done: Option<Done>) {
+        self.count += 1;
+        self.report.add(scope, &thing, done.as_ref());
+        match thing.state {
+            State::Unreadable(_) => drop(self.incomplete.insert(scope.uuid.clone())),
+            State::Comes { .. } | State::Stays(_) => {
+                self.outcomes.entry(scope.uuid.clone()).or_default().insert(thing.name, done.map(|done| done.outcome));
+            }
+            State::BuiltIn | State::Ended | State::Gone => {}
+        }
+    }
+
+    fn outcome(&self, uuid: Option<&String>, name: &str) -> Option<Outcome> {
+        *self.outcomes.get(&uuid.cloned())?.get(name)?
+    }
+}
+
+/// Mounts and policies whose names something else has here. Their holders must not get what is here by accident.
+///
+/// # Errors
+/// The snapshot cannot be read; refused.
+pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Clash>, CliError> {
+    let mut clashes = Vec::new();
+    for mount in reader.mounts()? {
+        if let Some(why) = taken(sender, mount.thing())? {
+            clashes.push(Clash::Mount(mount.path, why));
+        }
+    }
+    for (name, text) in reader.policy_texts()? {
+        if name != "default" && !reader.names.shares_policy(&name) && policy_is_taken(sender, reader, &name, &text)? {
+            clashes.push(Clash::Policy(name));
+        }
+    }
+    Ok(clashes)
+}
+
+/// Policies that somebody in the snapshot holds, that it does not have, and that exist here. After the first pass.
+///
+/// # Errors
+/// As [`clashes`].
+pub(super) fn strangers(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTreeSet<String>, CliError> {
+    let (there, none) = (reader.policy_texts()?, content::Policy { text: String::new(), expires: None });
+    let mut strangers = BTreeSet::new();
+    for name in reader.seen.borrow().policies.iter().filter(|name| !there.contains_key(*name)) {
+        if name != "default" && !reader.names.shares_policy(name) && policy_is_taken(sender, reader, name, &none)? {
+            strangers.insert(name.clone());
+        }
+    }
+    Ok(strangers)
+}
+
+fn policy_is_taken(
+    sender: &Sender<'_>,
+    reader: &Reader<'_>,
+    name: &str,
+    text: &content::Policy,
+) -> Result<bool, CliError> {
+    Ok(taken(sender, Thing::new(format!("sys/policies/acl/{}", reader.names.policy(name)), text))?.is_some())
+}
+
+/// Why the place of a thing is taken, if it is.
+fn taken(sender: &Sender<'_>, thing: Thing) -> Result<Option<String>, CliError> {
+    let done = sender.send(&Scope::default(), &[thing])?.pop();
+    Ok(done.filter(|done| done.outcome == Outcome::Taken).map(|done| done.note.unwrap_or_default()))
+}

@@ -1,0 +1,109 @@
+//! What log-in methods keep, and the roles of the token store.
+
+use keyward_server::import::Hidden;
+use keyward_server::import::content::{ROLE_KEY, SecretId};
+use keyward_snapshot::{AppRole, Definition, Mount};
+use serde_json::{Value, json};
+
+use super::{Reader, Sink, or_unreadable, signed};
+use crate::command::migrate::open::thing::{State, Thing};
+use crate::error::CliError;
+
+impl Reader<'_> {
+    /// Revocation lists come before the certificates that they restrict.
+    pub(super) fn method(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), CliError> {
+        match mount.kind.as_str() {
+            "approle" => return self.approles(mount, sink),
+            "userpass" => {
+                for user in self.snapshot.users(mount) {
+                    sink(or_unreadable(user, |user| {
+                        self.defined("", &user.definition, &[("password_hash", user.bcrypt.expose())])
+                    })?)?;
+                }
+            }
+            "cert" => {
+                for list in self.snapshot.crls(mount) {
+                    let list = list?;
+                    let note =
+                        list.url.map(|url| format!("Keyward does not fetch {url}: write each new list to this path"));
+                    sink(Thing::new(format!("crls/{}", list.name), &json!({ "serials": list.serials })).noting(note))?;
+                }
+            }
+            _ => {}
+        }
+        self.definitions(mount, "", sink)
+    }
+
+    /// # Errors
+    /// What `sink` refuses.
+    pub(in super::super) fn token_roles(&self, sink: Sink<'_>) -> Result<(), CliError> {
+        self.token_store().map_or(Ok(()), |store| self.definitions(store, "auth/token/", sink))
+    }
+
+    fn definitions(&self, mount: &Mount, before: &str, sink: Sink<'_>) -> Result<(), CliError> {
+        let mut found = self.snapshot.definitions(mount);
+        found.try_for_each(|definition| sink(or_unreadable(definition, |found| self.defined(before, &found, &[]))?))
+    }
+
+    fn approles(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), CliError> {
+        for role in self.snapshot.approles(mount) {
+            let mut read = None;
+            sink(or_unreadable(role, |role| {
+                let role = read.insert(role);
+                self.defined(
+                    "",
+                    &role.definition,
+                    &[("role_id", role.role_id.expose()), (ROLE_KEY, role.hmac_key.expose())],
+                )
+            })?)?;
+            let Some(role) = read else { continue };
+            for secret in self.snapshot.secret_ids(mount, &role) {
+                sink(or_unreadable(secret, |secret| Ok(self.secret_id(&role, secret)))?)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn secret_id(&self, role: &AppRole, secret: keyward_snapshot::SecretId) -> Thing {
+        let name = format!("secret-id/{}/{}", role.name, secret.accessor);
+        if secret.end.is_some_and(|end| end <= self.now) {
+            return Thing::with(name, State::Ended);
+        }
+        let content = SecretId {
+            role_key: Hidden::new(role.hmac_key.expose()),
+            hmac: Hidden::new(hex::encode(secret.hmac.expose())),
+            created: secret.created.unwrap_or_default(),
+            updated: secret.updated.unwrap_or_default(),
+            expires: secret.end,
+            ttl_s: signed(secret.ttl),
+            uses: signed(secret.num_uses),
+            metadata: secret.metadata,
+            cidr_list: secret.cidr_list,
+            token_bound_cidrs: secret.token_bound_cidrs,
+        };
+        Thing::new(name, &content)
+    }
+
+    /// The parameters of a write, with `more`, and with the names that policies have here.
+    fn defined(&self, before: &str, definition: &Definition, more: &[(&str, &str)]) -> Result<Thing, CliError> {
+        let unreadable = || CliError::Local(format!("{} of the snapshot cannot be read", definition.path));
+        let Ok(Value::Object(mut body)) = serde_json::from_slice(definition.body.expose()) else {
+            return Err(unreadable());
+        };
+        for name in ["token_policies", "allowed_policies", "disallowed_policies"] {
+            let Some(list) = body.get_mut(name) else { continue };
+            let there: Vec<String> = serde_json::from_value(list.take()).map_err(|_| unreadable())?;
+            *list = match name {
+                "disallowed_policies" => there.iter().map(|name| self.names.policy(name)).collect(),
+                _ => self.held(&there).into(),
+            };
+        }
+        let has_patterns = ["allowed_policies_glob", "disallowed_policies_glob"]
+            .iter()
+            .any(|name| body.get(*name).and_then(Value::as_array).is_some_and(|patterns| !patterns.is_empty()));
+        let note = (has_patterns && self.names.source().policies.iter().any(|(there, here)| there != here))
+            .then(|| "its patterns of policies do not follow -policy: check them".to_owned());
+        body.extend(more.iter().map(|(name, text)| ((*name).to_owned(), (*text).into())));
+        Ok(Thing::new(format!("{before}{}", definition.path), &body).noting(note))
+    }
+}

@@ -1,0 +1,228 @@
+//! Things go to the server in batches.
+
+use keyward_model::Id;
+use keyward_server::import::{Batch, Begin, Done, Hidden, Item, Known, Names, NamesAsked, Outcome, content};
+use keyward_snapshot::Snapshot;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::thing::{State, Thing};
+use crate::client::Client;
+use crate::error::CliError;
+
+/// Things of one request. WHY so few: other requests of the server's thread wait while it is parsed.
+const BATCH_THINGS_MAX: usize = 32;
+/// Bytes of values in one request, unless one value has more.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+
+/// See the module.
+pub(super) struct Sender<'a> {
+    /// `None` while the server is not initialised: everything is new to it.
+    client: Option<Client>,
+    /// `sys/import/<source>`.
+    path: String,
+    overwrite: &'a [String],
+    /// Whether the server only says what would happen.
+    pub(super) dry_run: bool,
+}
+
+/// Where things stand.
+#[derive(Clone, Default)]
+pub(super) struct Scope {
+    /// The UUID of their mount there; `None` for fixed places.
+    pub(super) uuid: Option<String>,
+    /// The path of that mount here, or nothing.
+    pub(super) path: String,
+    /// Its engine.
+    pub(super) engine: Option<String>,
+    /// The mount, as long as it is only planned.
+    pub(super) planned: Option<content::Mount>,
+}
+
+/// Things that wait to be sent together.
+#[derive(Default)]
+pub(super) struct Queue {
+    things: Vec<Thing>,
+    bytes: usize,
+}
+
+impl Scope {
+    /// What people know a thing by.
+    pub(super) fn shown(&self, thing: &Thing) -> String {
+        thing.label.clone().unwrap_or_else(|| format!("{}{}", self.path, thing.name))
+    }
+}
+
+impl Queue {
+    /// Adds a thing. Gives those before it if there is no room for it beside them.
+    pub(super) fn push(&mut self, thing: Thing) -> Vec<Thing> {
+        let bytes = match &thing.state {
+            State::Comes { content, values, .. } => size(values) + content.as_str().map_or(0, str::len),
+            _ => 0,
+        };
+        let is_full = self.things.len() == BATCH_THINGS_MAX || self.bytes + bytes > BATCH_BYTES_MAX;
+        let due = if is_full { self.take() } else { Vec::new() };
+        self.things.push(thing);
+        self.bytes += bytes;
+        due
+    }
+
+    /// All that wait.
+    pub(super) fn take(&mut self) -> Vec<Thing> {
+        std::mem::take(self).things
+    }
+}
+
+impl<'a> Sender<'a> {
+    /// # Errors
+    /// The snapshot does not say of which cluster it is.
+    pub(super) fn new(client: Option<Client>, snapshot: &Snapshot, overwrite: &'a [String]) -> Result<Self, CliError> {
+        let system = snapshot.mounts().iter().filter(|mount| mount.kind == "system").map(|mount| &mount.uuid);
+        let source = [&snapshot.about().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
+        let source = source.ok_or(CliError::Local("the snapshot has no id of its cluster".into()))?;
+        Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), overwrite, dry_run: true })
+    }
+
+    /// The server is initialised by now.
+    pub(super) fn connect(&mut self, client: Client) {
+        self.client = Some(client);
+    }
+
+    /// What the server knows of this source.
+    ///
+    /// # Errors
+    /// Refused, or it is no Keyward that can take a snapshot.
+    pub(super) fn known(&self) -> Result<Known, CliError> {
+        let Some(client) = &self.client else { return Ok(Known::default()) };
+        let unknown =
+            || CliError::Server("this server cannot take a snapshot of Vault\nis it a Keyward of this release?".into());
+        match client.get(&self.path, &[]) {
+            Ok(Some(answer)) => data(answer.body),
+            Ok(None) => Err(unknown()),
+            Err(CliError::Refused(refusal)) if refusal.status == 404 => Err(unknown()),
+            Err(CliError::Refused(refusal)) if refusal.status == 403 => Err(CliError::Server(
+                "the token is missing, has ended, or may not open snapshots; nothing was changed\n\
+                 log in with `keyward login`; the token needs: path \"sys/import/*\" { capabilities = [\"read\", \"update\", \"sudo\"] }"
+                    .into(),
+            )),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// From here on things change.
+    ///
+    /// # Errors
+    /// Refused.
+    pub(super) fn begin(&mut self, begin: &Begin) -> Result<(), CliError> {
+        self.dry_run = false;
+        self.post("", begin).map(drop)
+    }
+
+    /// The names of what came earlier, with the path and engine of their mount.
+    ///
+    /// # Errors
+    /// Refused.
+    pub(super) fn names(&self, uuid: Option<&str>) -> Result<Names, CliError> {
+        let mut all = Names::default();
+        while self.client.is_some() {
+            let asked = NamesAsked { mount: uuid.map(str::to_owned), after: all.next.take() };
+            let mut page: Names = data(self.post("/names", &asked)?)?;
+            all.names.append(&mut page.names);
+            all = Names { names: all.names, ..page };
+            if all.next.is_none() {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// What became of each of the things, which come or are gone. A secret that is too large for one request is the only one.
+    ///
+    /// # Errors
+    /// Refused as a whole.
+    pub(super) fn send(&self, scope: &Scope, things: &[Thing]) -> Result<Vec<Done>, CliError> {
+        if let [thing @ Thing { state: State::Comes { values, .. }, .. }] = things
+            && !self.dry_run
+            && size(values) > BATCH_BYTES_MAX
+        {
+            return self.send_in_pieces(scope, thing, values).map(|done| vec![done]);
+        }
+        let item = |thing| match thing {
+            &Thing { state: State::Comes { ref values, .. }, .. } if !self.dry_run => self.item(scope, thing, values),
+            _ => self.item(scope, thing, &[]),
+        };
+        self.batch(scope, things.iter().map(item).collect())
+    }
+
+    fn send_in_pieces(&self, scope: &Scope, thing: &Thing, mut values: &[(u64, Hidden)]) -> Result<Done, CliError> {
+        let mut first: Option<Done> = None;
+        loop {
+            let count = 1 + (2..=values.len()).take_while(|count| size(&values[..*count]) <= BATCH_BYTES_MAX).count();
+            let (piece, rest) = values.split_at(count);
+            let done =
+                self.batch(scope, vec![Item { more: !rest.is_empty(), ..self.item(scope, thing, piece) }])?.remove(0);
+            if !matches!(done.outcome, Outcome::New | Outcome::Updated) {
+                return Ok(done);
+            }
+            if rest.is_empty() {
+                return Ok(first.unwrap_or(done));
+            }
+            (first, values) = (first.or(Some(done)), rest);
+        }
+    }
+
+    fn item<'t>(&self, scope: &Scope, thing: &'t Thing, values: &[(u64, Hidden)]) -> Item<&'t Value> {
+        let shown = scope.shown(thing);
+        let is_meant = |path: &String| {
+            let path = path.trim_start_matches('/');
+            shown == path || (path.ends_with('/') && shown.starts_with(path))
+        };
+        let content = if let State::Comes { content, .. } = &thing.state { Some(content) } else { None };
+        let overwrite = self.overwrite.iter().any(is_meant);
+        Item { name: thing.name.clone(), content, values: values.to_vec(), more: false, overwrite }
+    }
+
+    /// A batch that is too much for the server's limits is sent in halves.
+    fn batch(&self, scope: &Scope, items: Vec<Item<&Value>>) -> Result<Vec<Done>, CliError> {
+        let count = items.len();
+        let all = |outcome, note: Option<String>| Ok(vec![Done { outcome, note }; count]);
+        if self.client.is_none() || count == 0 {
+            return all(Outcome::New, None);
+        }
+        let planned = scope.planned.clone().filter(|_| self.dry_run);
+        let mut batch = Batch { mount: scope.uuid.clone(), planned, dry_run: self.dry_run, items };
+        match self.post("/items", &batch) {
+            Ok(mut body) => serde_json::from_value(body["data"]["items"].take())
+                .ok()
+                .filter(|done: &Vec<Done>| done.len() == count)
+                .ok_or(CliError::Unexpected("the results do not match the items".into())),
+            Err(CliError::Refused(refusal)) if refusal.status == 404 && scope.uuid.is_some() => {
+                all(Outcome::Refused, Some(format!("{} is not here", scope.path)))
+            }
+            Err(CliError::Refused(refusal))
+                if refusal.status == 413 || refusal.errors.iter().any(|error| error.contains("high complexity")) =>
+            {
+                if count == 1 {
+                    return all(Outcome::Refused, Some("it is larger than the server's limits allow".into()));
+                }
+                let second = batch.items.split_off(count / 2);
+                Ok([self.batch(scope, batch.items)?, self.batch(scope, second)?].concat())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn post(&self, below: &str, body: &impl Serialize) -> Result<Value, CliError> {
+        let client = self.client.as_ref().ok_or(CliError::Server("the server is not initialised".into()))?;
+        Ok(client.post(&format!("{}{below}", self.path), &json!(body))?.body)
+    }
+}
+
+fn size(values: &[(u64, Hidden)]) -> usize {
+    values.iter().map(|(_, value)| value.expose().len()).sum()
+}
+
+fn data<T: DeserializeOwned>(mut body: Value) -> Result<T, CliError> {
+    serde_json::from_value(body["data"].take()).map_err(|_| CliError::Unexpected("it is not that of an import".into()))
+}
