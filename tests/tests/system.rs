@@ -44,6 +44,19 @@ fn a_prefix_ends_all_tokens_below_it_and_no_others() {
 }
 
 #[test]
+fn the_older_path_revokes_a_prefix_with_sudo_only() {
+    let server = Server::dev();
+    let mut root = server.client();
+    let policy = "path \"sys/revoke-prefix/*\" { capabilities = [\"update\"] }";
+    root.put("sys/policies/acl/weak", &json!({"policy": policy})).expect(204);
+    let mut weak = token(&mut root, "auth/token/create", &json!({"policies": ["weak"]}));
+    weak.put("sys/revoke-prefix/auth/token/create", &json!({})).expect(403);
+    assert!(lives(&mut weak));
+    root.put("sys/revoke-prefix/auth/token/create", &json!({})).expect(204);
+    assert!(!lives(&mut weak));
+}
+
+#[test]
 fn the_most_specific_quota_limits_every_api() {
     let server = Server::dev();
     let mut root = server.client();

@@ -42,6 +42,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.leases.revoke.id", at: "leases/revoke/**", ..REVOKE },
     Endpoint { name: "sys.leases.revoke-prefix", at: "leases/revoke-prefix/**", ..REVOKE_PREFIX },
     Endpoint { name: "sys.leases.revoke-force", at: "leases/revoke-force/**", ..REVOKE_PREFIX },
+    // Vault's older path, which node-vault uses.
+    Endpoint { name: "sys.revoke-prefix", at: "revoke-prefix/**", ..REVOKE_PREFIX },
     Endpoint {
         name: "sys.leases.tidy",
         at: "leases/tidy",
