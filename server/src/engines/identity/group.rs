@@ -193,7 +193,7 @@ fn wanted(
 }
 
 /// A name for a group that nobody named.
-fn free_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
+pub(super) fn free_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
     loop {
         let mut drawn = [0; 4];
         draft.entropy().fill(&mut drawn);

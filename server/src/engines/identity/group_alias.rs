@@ -6,6 +6,7 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
+use super::group::free_name;
 use super::{DELETE, LIST, changes, list, place, reads, shown, text};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint};
@@ -65,7 +66,7 @@ fn read(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
 }
 
-/// Gives an external group this alias, in place of the one that it had.
+/// Gives an external group this alias, in place of the one that it had. A new alias that names no group gets a new one.
 async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let place = place(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
@@ -108,7 +109,7 @@ fn wanted(
             group.ok_or(Refusal::malformed("invalid canonical ID"))?
         }
         (None, Some((group, _))) => group.clone(),
-        (None, None) => return Err(Refusal::malformed("missing canonical ID")),
+        (None, None) => Group::new(free_name(draft)?, GroupKind::External, now, draft.entropy()),
     };
     if group.kind == GroupKind::Internal {
         return Err(Refusal::malformed("alias can't be set on an internal group"));

@@ -222,6 +222,19 @@ fn wrong_groups_and_aliases_are_refused_and_leave_nothing() {
 }
 
 #[test]
+fn a_group_alias_without_a_group_gets_a_new_one_once() {
+    on_a_node(async |worker, _| {
+        let mount = worker.tables().unwrap().mounts.get("auth/token/").unwrap().accessor.clone();
+        let alias = json!({ "name": "admins", "mount_accessor": mount });
+        let made = root(worker, 200, "POST", "identity/group-alias", alias.clone()).await["data"].clone();
+        assert_eq!(root(worker, 200, "POST", "identity/group-alias", alias).await["data"], made);
+        let path = format!("identity/group/id/{}", made["canonical_id"].as_str().unwrap());
+        let group = root(worker, 200, "GET", &path, json!({})).await["data"].clone();
+        assert_eq!((&group["type"], &group["alias"]["id"]), (&json!("external"), &made["id"]));
+    });
+}
+
+#[test]
 fn lists_come_in_pages() {
     on_a_node(async |worker, _| {
         root(worker, 404, "LIST", "identity/entity/id", json!({})).await;
