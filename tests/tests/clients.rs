@@ -1,7 +1,7 @@
-//! Clients of others, unmodified: hvac (Python) and OpenBao's Go client, each in a program of its own, and HashiCorp's agent.
+//! Clients of others, unmodified: hvac with its own suite, OpenBao's Go client, node-vault, Terraform and HashiCorp's agent.
 //!
-//! A machine without Python, Go or `vault` skips them and says so. `KEYWARD_CLIENTS=required`, as `.ci/run` sets it, makes a
-//! missing Python a failure. `KEYWARD_VAULT` names a `vault` that is not on the `PATH`.
+//! A machine without one of the programs skips its tests and says so. `KEYWARD_CLIENTS=required`, as `.ci/run` sets it, makes a
+//! missing Python a failure. `KEYWARD_VAULT` and `KEYWARD_TERRAFORM` name programs that are not on the `PATH`.
 
 #![expect(clippy::unwrap_used, clippy::panic, clippy::print_stderr, reason = "a test that cannot go on fails")]
 
@@ -40,24 +40,61 @@ fn hvac_before_another_store() {
     store.client().get("secret/data/hvac/folder/leaf").expect(200);
 }
 
+/// hvac's own integration tests, which start the binary as `vault`.
+#[test]
+fn hvac_suite() {
+    let mut command = match python() {
+        Ok(python) => Command::new(python),
+        Err(reason) => return skip("hvac's suite", &reason),
+    };
+    starts_its_servers(command.arg("-B").arg(suite::data("clients/hvac_suite/run.py")).arg(suite::kept("hvac")));
+}
+
 #[test]
 fn logins_by_jwt() {
-    logins("test_jwt");
+    unittest("logins", "test_jwt");
 }
 
 #[test]
 fn logins_by_browser() {
-    logins("test_oidc");
+    unittest("logins", "test_oidc");
 }
 
 #[test]
 fn logins_by_kubernetes() {
-    logins("test_kubernetes");
+    unittest("logins", "test_kubernetes");
 }
 
 #[test]
 fn logins_by_certificate() {
-    logins("test_cert");
+    unittest("logins", "test_cert");
+}
+
+#[test]
+fn external_secrets() {
+    unittest("logins", "test_external_secrets");
+}
+
+#[test]
+fn terraform() {
+    unittest("terraform", "test_terraform");
+}
+
+#[test]
+fn node_vault() {
+    if Command::new("npm").arg("--version").output().is_err() {
+        eprintln!("NOT TESTED: node-vault, because there is no npm");
+        return;
+    }
+    let folder = suite::kept("node");
+    for name in ["package.json", "package-lock.json", "flow.js"] {
+        std::fs::copy(suite::data("clients/node").join(name), folder.join(name)).unwrap();
+    }
+    let install = ["ci", "--ignore-scripts", "--prefer-offline", "--no-audit", "--no-fund", "--no-update-notifier"];
+    match succeed(Command::new("npm").args(install).current_dir(&folder)) {
+        Ok(()) => run(Command::new("node").arg(folder.join("flow.js"))),
+        Err(reason) => skip("node-vault", &reason),
+    }
 }
 
 #[test]
@@ -94,25 +131,20 @@ fn vault_agent_logs_in_anew() {
     let say = |word: &str| {
         server.client().put("secret/data/app", &json!({"data": {"word": word}})).expect(200);
     };
-    let await_word = |word: &str| {
-        let is_there = || std::fs::read_to_string(file("word")).is_ok_and(|text| text == word).then_some(());
-        let ((), took) = suite::wait_for(&format!("the agent's file says {word}"), RENDERED_MAX, is_there);
-        eprintln!("vault agent: `{word}` after {took:?}");
-    };
     let method = format!("method \"token_file\" {{ config = {{ token_file_path = {:?} }} }}", file("token"));
     std::fs::write(file("agent.hcl"), agent_config(&server, &method, &file("word"))).unwrap();
 
     let token = leave_token();
     say("one");
     let _agent = Agent::start(&vault, folder.path());
-    await_word("one");
+    await_word(&file("word"), "one");
     leave_token();
     server.client().post("auth/token/revoke", &json!({"token": token})).expect(204);
     say("two");
-    await_word("two");
+    await_word(&file("word"), "two");
 }
 
-/// A machine gets its secret id in a wrapping, which the agent opens, and has a file with what its policy allows.
+/// A machine gets its secret id in a wrapping, which the agent opens, and has a file that follows the versions of a secret.
 #[test]
 fn vault_agent_logs_in_by_approle() {
     let Some(vault) = vault() else { return };
@@ -137,8 +169,15 @@ fn vault_agent_logs_in_by_approle() {
     );
     std::fs::write(file("agent.hcl"), agent_config(&server, &method, &file("word"))).unwrap();
     let _agent = Agent::start(&vault, folder.path());
-    let is_there = || std::fs::read_to_string(file("word")).is_ok_and(|text| text == "one").then_some(());
-    suite::wait_for("the agent's file has the secret", RENDERED_MAX, is_there);
+    await_word(&file("word"), "one");
+    root.put("secret/data/app", &json!({"data": {"word": "two"}})).expect(200);
+    await_word(&file("word"), "two");
+}
+
+fn await_word(file: &Path, word: &str) {
+    let is_there = || std::fs::read_to_string(file).is_ok_and(|text| text == word).then_some(());
+    let ((), took) = suite::wait_for(&format!("the agent's file says {word}"), RENDERED_MAX, is_there);
+    eprintln!("vault agent: `{word}` after {took:?}");
 }
 
 /// HashiCorp's `vault`, if there is one.
@@ -203,16 +242,20 @@ fn run_against(server: &Server, client: &mut Command) {
     eprintln!("{said}");
 }
 
-/// Runs one file of `tests/clients/logins`, which starts its own servers.
-fn logins(module: &str) {
+/// Runs one file of a folder of `tests/clients`, with the harness of the log-ins at hand.
+fn unittest(folder: &str, module: &str) {
     let mut command = match python() {
         Ok(python) => Command::new(python),
         Err(reason) => return skip(module, &reason),
     };
-    command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients/logins"));
-    let output = command.env("KEYWARD_BIN", binary()).output().unwrap();
-    eprintln!("{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{module} failed");
+    command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients").join(folder));
+    starts_its_servers(command.env("PYTHONPATH", suite::data("clients/logins")));
+}
+
+fn starts_its_servers(tests: &mut Command) {
+    let output = tests.env("KEYWARD_BIN", binary()).output().unwrap();
+    eprintln!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{tests:?} failed");
 }
 
 fn skip(client: &str, reason: &str) {
@@ -240,7 +283,7 @@ fn python() -> Result<PathBuf, String> {
 
 fn has_clients(python: &Path) -> bool {
     Command::new(python)
-        .args(["-c", "import hvac, jwt, cryptography"])
+        .args(["-c", "import hvac, jwt, cryptography, pytest"])
         .output()
         .is_ok_and(|output| output.status.success())
 }

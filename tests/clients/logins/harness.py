@@ -42,7 +42,7 @@ NUMBERS = itertools.count()
 def program(name, variable):
     found = os.environ.get(variable) or shutil.which(name)
     if not found:
-        print(f"NOT TESTED: log-ins with {name}: it is not on the PATH, and {variable} is not set", file=sys.stderr)
+        print(f"NOT TESTED: {name}: it is not on the PATH, and {variable} is not set", file=sys.stderr)
         raise unittest.SkipTest(name)
     return found
 

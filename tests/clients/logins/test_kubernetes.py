@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import rsa
+from external_secrets import reconcile
 from harness import CA, FOLDER, KEYWARD, POD, SERVER, Case, Issuer, Node, Process
 from harness import file, http_call, port, private_pem, program, public_pem, wait_for
 
@@ -106,6 +107,10 @@ class Kubernetes(Case):
         api("DELETE", "/api/v1/namespaces/shop/serviceaccounts/web-old")
         wait_for(lambda: not self.login(deleted))
         self.denied(deleted, "does not accept the token")
+
+    def test_external_secrets(self):
+        self.node.write(f"{self.at}/role/web", token_policies="external-secrets")
+        reconcile(self, self.token(self.node.call("PUT", f"{self.at}/login", {"role": "web", "jwt": account()})))
 
     def test_local_validation(self):
         token = account()
