@@ -16,6 +16,7 @@ import sys
 import tarfile
 import tempfile
 import tomllib
+import types
 
 import pytest
 from cryptography import x509
@@ -46,6 +47,22 @@ def renew_client_certificate(folder):
     new = x509.CertificateBuilder(old.issuer, old.subject, key.public_key(), old.serial_number)
     new = new.not_valid_before(old.not_valid_before_utc).not_valid_after(end).sign(key, hashes.SHA256())
     path.write_bytes(new.public_bytes(serialization.Encoding.PEM))
+
+
+class QuickStarts:
+    """A plug-in of pytest that waits for each server's banner. Otherwise the suite asks too early, and sleeps."""
+
+    def pytest_collection_finish(self):
+        manager = sys.modules["tests.utils.server_manager"]
+        manager.subprocess = types.SimpleNamespace(Popen=self.start, PIPE=subprocess.PIPE)
+
+    @staticmethod
+    def start(command, **pipes):
+        server = subprocess.Popen(command, **pipes)
+        for line in server.stdout:
+            if b"server started!" in line:
+                break
+        return server
 
 
 class Outcomes:
@@ -100,7 +117,7 @@ def main(cache, *arguments):
         os.chdir(source)
         files = [TESTS + name for group in expected["group"] for name in group["files"]]
         quiet = ["-q", "-o", "addopts=", "--tb=short", "--no-summary", "--disable-warnings", "--assert=plain"]
-        pytest.main([*quiet, *files, *arguments], plugins=[outcomes])
+        pytest.main([*quiet, *files, *arguments], plugins=[QuickStarts(), outcomes])
     found = list(surprises(expected, outcomes))
     return "\n\n".join(found) if found else 0
 
