@@ -11,8 +11,8 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::bench;
 use crate::command::{
-    alias, audit, auth, authz, completion, doctor, generic, grant, kv, lease, login, migrate, operator, path_help,
-    policy, print, run, secrets, server, status, token, watch,
+    agent, alias, audit, auth, authz, completion, doctor, generic, grant, kv, lease, login, migrate, operator,
+    path_help, policy, print, run, secrets, server, status, token, watch,
 };
 use crate::output::Format;
 
@@ -138,6 +138,8 @@ pub(crate) enum Command {
     Watch(watch::Arguments),
     /// Start a program with secrets in its environment or in files
     Run(run::Arguments),
+    /// Stay logged in, keep secrets in files current, and answer on a local socket
+    Agent(agent::Arguments),
     /// Who may use a secret and why, and the rules that say so
     #[command(subcommand)]
     Authz(authz::Command),

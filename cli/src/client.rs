@@ -6,6 +6,8 @@ mod header;
 
 mod fault;
 
+mod forward;
+
 mod instead;
 
 mod sender;

@@ -54,6 +54,8 @@ pub(crate) mod watch;
 
 pub(crate) mod run;
 
+pub(crate) mod agent;
+
 pub(crate) use session::Session;
 
 use crate::args::Command;
@@ -83,6 +85,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Grant(command) => grant::run(session, &command),
         Command::Watch(arguments) => watch::run(session, &arguments),
         Command::Run(arguments) => run::run(session, &arguments),
+        Command::Agent(arguments) => agent::run(session, &arguments),
         Command::Authz(command) => authz::run(session, &command),
         Command::Auth(command) => auth::run(session, command),
         Command::Lease(command) => lease::run(session, &command),

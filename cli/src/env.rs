@@ -26,6 +26,8 @@ pub(crate) struct Environment {
     program: Program,
     /// The server whose configuration the command was given.
     named: Option<LocalServer>,
+    /// What a configuration file says where no variable does, by the name of the variable without its prefix.
+    fallbacks: BTreeMap<&'static str, Found>,
 }
 
 /// A token, with the name of where it came from.
@@ -49,7 +51,13 @@ impl Environment {
     /// Keeps those of `variables` that start with one of our prefixes, and `HOME`. What is no text stays in a form that
     /// no use accepts: to leave it out would let another variable take its place.
     pub(crate) fn from_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
-        let mut known = Self { variables: BTreeMap::new(), home: None, program: Program::Keyward, named: None };
+        let mut known = Self {
+            variables: BTreeMap::new(),
+            home: None,
+            program: Program::Keyward,
+            named: None,
+            fallbacks: BTreeMap::new(),
+        };
         for (name, value) in variables {
             let Ok(name) = name.into_string() else { continue };
             if name == "HOME" {
@@ -74,11 +82,17 @@ impl Environment {
     /// The first of `KEYWARD_<name>`, `BAO_<name>`, `VAULT_<name>` that is set and not empty, without what was pasted
     /// with it.
     pub(crate) fn find(&self, name: &str) -> Option<Found> {
-        self.program.prefixes().iter().find_map(|prefix| {
+        let variable = self.program.prefixes().iter().find_map(|prefix| {
             let origin = format!("{prefix}{name}");
             let value = self.variables.get(&origin).map(|value| pasted(value)).filter(|value| !value.is_empty())?;
             Some(Found { value: value.to_owned(), origin })
-        })
+        });
+        variable.or_else(|| self.fallbacks.get(name).cloned())
+    }
+
+    /// Has [`Environment::find`] find this where no variable is set.
+    pub(crate) fn fall_back(&mut self, name: &'static str, found: Found) {
+        self.fallbacks.insert(name, found);
     }
 
     /// A flag's value if it was given (named `flag` in errors), else what [`Environment::find`] finds.

@@ -168,6 +168,7 @@ pub fn hcl(bytes: &[u8]) {
         assert!((4..=100).contains(&policy.generate(&SeededEntropy::new(1)).expose().chars().count()));
     }
     drop(keyward_policy::text::settings(text));
+    drop(keyward_policy::text::entries(text));
     let Ok(policy) = keyward_policy::parse(text) else { return };
     let paths: Vec<String> = policy.rules.iter().take(4).map(|rule| format!("{rule:?}")).collect();
     let acl = Acl::new(&[Arc::new(policy)], Timestamp(0), &Subject::default());

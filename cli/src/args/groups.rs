@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Headings, and the commands below each.
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Secrets", &["kv", "alias", "grant", "unwrap", "watch", "run"]),
+    ("Secrets", &["kv", "alias", "grant", "unwrap", "watch", "run", "agent"]),
     ("Who may do what", &["login", "token", "policy", "authz", "auth", "lease", "print"]),
     ("The server", &["server", "status", "doctor", "secrets", "migrate", "operator", "audit", "bench"]),
     ("Any path of the API", &["read", "write", "list", "delete", "path-help"]),

@@ -27,7 +27,7 @@ use crate::input;
 /// The mapping file that is read if no mapping is given.
 const DEFAULT_FILE: &str = "keyward.env";
 /// The token may open more than the mapped secrets, so the program does not inherit it.
-const TOKEN_VARIABLES: [&str; 3] = ["KEYWARD_TOKEN", "BAO_TOKEN", "VAULT_TOKEN"];
+pub(super) const TOKEN_VARIABLES: [&str; 3] = ["KEYWARD_TOKEN", "BAO_TOKEN", "VAULT_TOKEN"];
 
 /// The program and its secrets.
 #[derive(Args, Debug)]

@@ -2,7 +2,7 @@
 
 mod dev_secrets;
 
-mod systemd;
+pub(crate) mod systemd;
 
 pub(crate) mod vault;
 

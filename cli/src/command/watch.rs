@@ -14,7 +14,7 @@ use crate::error::CliError;
 use crate::output::{Format, cell, printable};
 
 /// The server says something every 15 seconds. Without a word for that long the connection is dead.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(45);
+const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// Pause before a server that is not there is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Lines that are read ahead.
@@ -50,25 +50,19 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     query.extend(arguments.types.as_deref().map(|types| ("types", types)));
     let mut last = arguments.after.clone();
     let mut is_lost = false;
-    let mut lines = lines(open(&client, &query, last.as_deref())?);
+    let mut stream = open(&client, &query, last.as_deref())?;
     loop {
-        let mut event = Event::default();
-        while let Ok(line) = lines.recv_timeout(SILENCE_MAX) {
+        for Event { id, data } in events(stream) {
             is_lost = false;
-            if !line.is_empty() {
-                event.read(&line);
-                continue;
-            }
-            let Event { id, data } = std::mem::take(&mut event);
             last = id.or(last);
             if let Some(mut data) = data {
                 data["id"] = json!(last);
                 show(session, &data)?;
             }
         }
-        lines = loop {
+        stream = loop {
             match open(&client, &query, last.as_deref()) {
-                Ok(stream) => break self::lines(stream),
+                Ok(stream) => break stream,
                 Err(error) if !is_for_now(&error) => return Err(error),
                 Err(_) if is_lost => {}
                 Err(_) => {
@@ -81,7 +75,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     }
 }
 
-fn open(client: &Client, query: &[(&str, &str)], last: Option<&str>) -> Result<impl Read + Send + 'static, CliError> {
+fn open(client: &Client, query: &[(&str, &str)], last: Option<&str>) -> Result<reqwest::blocking::Response, CliError> {
     client.open("events", query, last.map(|last| ("last-event-id", last)))
 }
 
@@ -95,7 +89,7 @@ pub(super) fn is_for_now(error: &CliError) -> bool {
 }
 
 /// The lines of a stream, without their ends, until it ends.
-pub(super) fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
+fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
     let (sender, receiver) = sync_channel(LINES_MAX);
     std::thread::spawn(move || {
         let lines = BufReader::new(stream).lines().map_while(Result::ok);
@@ -106,9 +100,23 @@ pub(super) fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
 
 /// One event as far as it was read.
 #[derive(Default)]
-struct Event {
-    id: Option<String>,
-    data: Option<Value>,
+pub(super) struct Event {
+    pub(super) id: Option<String>,
+    pub(super) data: Option<Value>,
+}
+
+/// The events of a stream, until it ends or falls silent.
+pub(super) fn events(stream: impl Read + Send + 'static) -> impl Iterator<Item = Event> {
+    let lines = lines(stream);
+    std::iter::from_fn(move || {
+        let mut event = Event::default();
+        loop {
+            match lines.recv_timeout(SILENCE_MAX).ok()? {
+                line if line.is_empty() => return Some(event),
+                line => event.read(&line),
+            }
+        }
+    })
 }
 
 impl Event {

@@ -31,7 +31,7 @@ mod settings;
 
 pub use self::format::format;
 pub use self::password::PasswordPolicy;
-pub use self::settings::{Setting, settings};
+pub use self::settings::{Entry, Setting, entries, settings};
 use crate::rule::Policy;
 
 /// Longest policy text, in bytes.

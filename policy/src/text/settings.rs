@@ -1,7 +1,7 @@
-//! The configuration files of Vault's server have the syntax of policies. This reads one into a flat list.
+//! The configuration files of Vault's server and agent have the syntax of policies. This reads one into a flat list or a tree.
 
 use super::node::{Item, Value};
-use super::{Origin, items};
+use super::{DEPTH_MAX, Origin, items};
 
 /// Longest name of a setting, with its blocks. It bounds what the names take that are repeated for each value.
 const NAME_BYTES_MAX: usize = 256;
@@ -27,6 +27,56 @@ pub fn settings(text: &str) -> Result<Vec<Setting>, String> {
         flatten(block, &keys.join("."), value.value, &mut found)?;
     }
     Ok(found)
+}
+
+/// The value of a key in a configuration. It may be a credential, so this does not print.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Entry {
+    /// A string, or `true` or `false`.
+    Text(String),
+    /// A number as it was written.
+    Number(String),
+    /// Keys with their values, in the order of the text. A label is a block inside the block of its key.
+    Block(Vec<(String, Entry)>),
+    /// A list.
+    List(Vec<Entry>),
+}
+
+/// Reads HCL or JSON as a tree, for configurations in which blocks repeat below the top.
+///
+/// # Errors
+/// What is wrong, and where.
+pub fn entries(text: &str) -> Result<Vec<(String, Entry)>, String> {
+    block(items(text, Origin::New)?, 0)
+}
+
+fn block(items: Vec<Item>, depth: usize) -> Result<Vec<(String, Entry)>, String> {
+    let mut found = Vec::new();
+    for Item { keys, value, .. } in items {
+        let depth = depth + keys.len();
+        if depth > DEPTH_MAX {
+            return Err(format!("blocks and labels are nested deeper than {DEPTH_MAX}"));
+        }
+        let mut keys = keys.into_iter();
+        if let (Some(name), Some(inner)) = (keys.next(), entry(value.value, depth)?) {
+            found.push((name, keys.rev().fold(inner, |inner, label| Entry::Block(vec![(label, inner)]))));
+        }
+    }
+    Ok(found)
+}
+
+fn entry(value: Value, depth: usize) -> Result<Option<Entry>, String> {
+    Ok(Some(match value {
+        Value::Text(text) => Entry::Text(text),
+        Value::Bool(is_on) => Entry::Text(is_on.to_string()),
+        Value::Number(text) | Value::Float(text) => Entry::Number(text),
+        Value::Null => return Ok(None),
+        Value::Object(items) => Entry::Block(block(items, depth)?),
+        Value::List(nodes) => {
+            let entries = nodes.into_iter().filter_map(|node| entry(node.value, depth).transpose());
+            Entry::List(entries.collect::<Result<_, _>>()?)
+        }
+    }))
 }
 
 fn flatten(block: usize, name: &str, value: Value, found: &mut Vec<Setting>) -> Result<(), String> {

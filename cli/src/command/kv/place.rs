@@ -48,6 +48,13 @@ impl Place {
         }
     }
 
+    /// The path for somebody who may have written one of version 2's prefixes already; if not, it is below `prefix`.
+    pub(crate) fn as_written_or_below(&self, prefix: &str) -> String {
+        let first = self.path.split('/').next().unwrap_or_default();
+        let is_written = [prefix, "metadata", "subkeys"].contains(&first);
+        if self.engine == Engine::V1 || is_written { self.plain() } else { self.below(prefix) }
+    }
+
     /// As people name it.
     pub(crate) fn name(&self) -> String {
         join(&[&self.mount, &self.path])

@@ -12,7 +12,7 @@ use super::supervisor::Event;
 use super::values::Values;
 use crate::client::{Client, pause};
 use crate::command::secret;
-use crate::command::watch::{SILENCE_MAX, is_for_now, lines};
+use crate::command::watch::{events, is_for_now};
 
 /// How often the values are read without an event: other servers, and changes made directly in other stores, have none.
 const POLL_EVERY: Duration = Duration::from_secs(60);
@@ -55,9 +55,8 @@ fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
             wait = RETRY_AFTER;
             // A change before the stream began has no event in it.
             wake.try_send(()).ok();
-            let lines = lines(stream);
-            while let Ok(line) = lines.recv_timeout(SILENCE_MAX) {
-                if line.strip_prefix("data: ").and_then(|data| serde_json::from_str(data).ok()).is_some_and(concerns) {
+            for event in events(stream) {
+                if event.data.is_some_and(concerns) {
                     wake.try_send(()).ok();
                 }
             }

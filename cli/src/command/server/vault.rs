@@ -1,6 +1,6 @@
 //! `vault server` and `bao server`: their flags, their configuration, and the lines that scripts wait for.
 
-mod settings;
+pub(crate) mod settings;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -115,10 +115,10 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
     ended
 }
 
-fn start_log(level: Option<&str>) -> Result<(), CliError> {
+pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
     telemetry::start_at(match level.unwrap_or("info").to_lowercase().as_str() {
         // Only ours: libraries may log what they send.
-        "trace" | "debug" => "info,keyward_server=debug",
+        "trace" | "debug" => "info,keyward_server=debug,keyward::command::agent=debug",
         "info" | "notice" => "info",
         "warn" | "warning" => "warn",
         "err" | "error" => "error",
@@ -128,7 +128,7 @@ fn start_log(level: Option<&str>) -> Result<(), CliError> {
 }
 
 /// An address as Go writes it: without a host it means all interfaces.
-fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
+pub(crate) fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
     config::address(&whole).map_err(|why| CliError::Server(format!("cannot listen on `{text}`: {why}")))
 }

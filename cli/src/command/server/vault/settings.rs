@@ -187,7 +187,8 @@ fn host_and_port(name: &str, url: &str) -> Result<String, CliError> {
     found.map_or_else(|| refuse(&format!("`{name}` must be a URL like https://HOST:PORT, without templates")), Ok)
 }
 
-fn files_of(path: &Path) -> std::io::Result<Vec<PathBuf>> {
+/// The file itself, or the `.hcl` and `.json` files of a folder in the order of their names.
+pub(crate) fn files_of(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }

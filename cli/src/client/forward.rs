@@ -1,0 +1,56 @@
+//! Requests for others: with another token over the same connections, or passed on as they came.
+
+use std::time::Duration;
+
+use keyward_model::Secret;
+use reqwest::blocking::Response;
+use reqwest::header::HeaderMap;
+
+use super::header::header;
+use super::{Client, Extras, Target};
+use crate::error::CliError;
+
+impl Client {
+    /// The same client and connections with this token.
+    ///
+    /// # Errors
+    /// No header can carry the token.
+    pub(crate) fn with_token(&self, token: &Secret<String>) -> Result<Self, CliError> {
+        let mut value = header(token.expose(), "the token")?;
+        value.set_sensitive(true);
+        Ok(Self { token: Some(value), ..self.plain() })
+    }
+
+    /// A client for the same server that presents no token and no certificate.
+    ///
+    /// # Errors
+    /// As [`Client::with`].
+    pub(crate) fn anonymous(&self) -> Result<Self, CliError> {
+        let Target { address, trust, namespace, timeout, .. } = &*self.target;
+        let (address, trust, namespace) = (address.clone(), trust.clone(), namespace.clone());
+        let target =
+            Target { address, trust, identity: None, token: None, namespace, wrap_ttl: None, timeout: *timeout };
+        Self::with(target, Extras::clone(&self.extras))
+    }
+
+    /// Sends somebody else's request once, without our token, and gives the answer as it begins, whatever its status.
+    ///
+    /// # Errors
+    /// [`CliError::Unreachable`] without an answer.
+    pub(crate) fn forward(
+        &self,
+        head: &hyper::http::request::Parts,
+        headers: HeaderMap,
+        body: Vec<u8>,
+        timeout: Option<Duration>,
+    ) -> Result<Response, CliError> {
+        let mut url = self.base.clone();
+        url.set_path(&format!("{}{}", self.base.path().trim_end_matches('/'), head.uri.path()));
+        url.set_query(head.uri.query());
+        let mut request = self.http.request(head.method.clone(), url).headers(headers).body(body);
+        if let Some(timeout) = timeout {
+            request = request.timeout(timeout);
+        }
+        request.send().map_err(|error| self.unreachable(&error))
+    }
+}

@@ -1,0 +1,164 @@
+//! The listeners and the cache.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::net::UnixStream;
+
+use keyward_tests::client::Client;
+use keyward_tests::server::ROOT;
+
+use super::*;
+
+const DB: &str = "secret/data/db";
+const TCP: &str = r#"listener "tcp" { address = "127.0.0.1:0" tls_disable = true }"#;
+
+fn token(client: &mut Client, settings: &Value) -> String {
+    text(&client.post("auth/token/create", settings).expect(200).json()["auth"]["client_token"])
+}
+
+/// An agent with the policy `app`, and a client of its TCP listener without a token.
+fn agent(server: &Server, config: &str) -> (Process, Client) {
+    let token = token(&mut server.client(), &json!({"policies": ["app"], "ttl": "1h"}));
+    let agent = Process::with(&[("token", &token)]).agent(&server.address, &format!("{BY_TOKEN}\n{TCP}\n{config}"));
+    let client = Client::new(&format!("http://{}", agent.logged_after("listening on ")), "");
+    agent.wait("log", "the agent is ready");
+    (agent, client)
+}
+
+#[test]
+fn a_socket_lends_the_token_without_giving_it_away() {
+    let server = server();
+    let unix = r#"listener "unix" { address = "sock" socket_mode = "660" require_request_header = true }"#;
+    let config = format!("{unix}\n{PASSWORD}\napi_proxy {{ use_auto_auth_token = true }}");
+    let (first, mut client) = agent(&server, &config);
+    assert_eq!(client.get(DB).expect(200).json()["data"]["data"]["password"], "hunter1");
+    client.put(DB, &json!({"data": {}})).expect(403);
+    client.with_token("wrong").get(DB).expect(403);
+    client.with_token(ROOT).put("secret/data/a%20b", &json!({"data": {"long": "x".repeat(100_000)}})).expect(200);
+    assert_eq!(client.list("secret/metadata").json()["data"]["keys"], json!(["a b", "db"]));
+    for answer in [client.get("auth/token/lookup-self"), client.post("auth/token/renew-self", &json!({}))] {
+        assert!(!answer.expect(200).text().contains(&first.read("token")));
+    }
+    client.call_with("GET", DB, &[("Origin", "https://example.com")], None).expect(403);
+    let rebound = client.raw(b"GET /v1/secret/data/db HTTP/1.1\r\nHost: example.com\r\n\r\n", false);
+    rebound.unwrap().expect(403);
+    client.get("secret/%2e%2e/sys/health").expect(404);
+    let status = client.send("GET", "/agent/v1/status", &[], None).unwrap().json();
+    assert_eq!((&status["logged_in"], &status["files"]["password"]["secrets"][DB]), (&json!(true), &json!(1)));
+
+    let ask = |agent: &Process, path: &str, header: &str| {
+        let mut stream = UnixStream::connect(agent.path("sock")).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        write!(stream, "GET /v1/{path} HTTP/1.1\r\nHost: agent\r\n{header}\r\n").unwrap();
+        BufReader::new(stream).lines().map(Result::unwrap)
+    };
+    assert_eq!(first.mode("sock"), 0o660);
+    assert!(ask(&first, DB, "").next().unwrap().contains("412"));
+    let mut events = ask(&first, "events", "X-Vault-Request: true\r\n");
+    assert!(events.any(|line| line.starts_with("id: ")));
+    put(&server, "db", &json!({"password": "hunter2"}));
+    assert!(events.any(|line| line == "event: version_created"));
+
+    // A socket in use is left alone, and that of a killed agent is taken over.
+    let mut first = first;
+    let second = first.command(binary(), &["agent", "-config=agent.hcl"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&second.stderr).contains("cannot listen on `sock`") && first.path("sock").exists());
+    first.signal("-KILL");
+    first.child.take().unwrap().wait().unwrap();
+    let mut third =
+        first.agent(&server.address, &format!("{BY_TOKEN}\n{unix}\ncache {{ use_auto_auth_token = \"force\" }}"));
+    third.wait("log", "the agent is ready");
+    assert!(ask(&third, DB, "X-Vault-Request: true\r\nX-Vault-Token: wrong\r\n").next().unwrap().contains("200"));
+    third.signal("-TERM");
+    third.ends_with(0);
+    assert!(!third.path("sock").exists());
+}
+
+#[test]
+fn the_cache_answers_in_an_outage_and_not_what_was_taken_back() {
+    let mut server = server();
+    for name in ["deleted", "second", "unread"] {
+        put(&server, name, &json!({"a": "b"}));
+    }
+    for name in ["asks", "silent"] {
+        server.client().put(&format!("sys/policies/acl/{name}"), &json!({"policy": POLICY})).expect(204);
+    }
+    let (agent, mut own) = agent(&server, "cache {}\napi_proxy { use_auto_auth_token = true }");
+    agent.wait("log", "listening for changes");
+    let reader = |settings: Value| {
+        let mut client = own.with_token(&token(&mut own.with_token(ROOT), &settings));
+        client.get(DB).expect(200);
+        client
+    };
+    let [mut kept, mut revoked, revoked_silent] = [(); 3].map(|()| reader(json!({"policies": ["app"]})));
+    let [mut denied, mut denied_silent] = ["asks", "silent"].map(|name| reader(json!({"policies": [name]})));
+    let mut counted = reader(json!({"policies": ["app"], "num_uses": 3}));
+    let mut stranger = own.with_token(&token(&mut server.client(), &json!({"policies": ["app"]})));
+    stranger.get(DB).expect(200);
+    let wrap = |client: &mut Client| client.call_with("GET", DB, &[("X-Vault-Wrap-TTL", "1m")], None);
+    wrap(&mut own).expect(200);
+    let mount = "sys/internal/ui/mounts/secret/db";
+    for path in [DB, "secret/data/deleted", mount] {
+        own.get(path).expect(200);
+    }
+    denied_silent.get("secret/data/second").expect(200);
+
+    server.client().delete("secret/data/deleted").expect(204);
+    let take_back = |client: &Client, policy: &str| {
+        server.client().post("auth/token/revoke", &json!({"token": client.token()})).expect(204);
+        server.client().delete(&format!("sys/policies/acl/{policy}")).expect(204);
+    };
+    take_back(&revoked_silent, "silent");
+    agent.wait("log", "dropped the cached answers of a token");
+    agent.wait("log", "dropped 2 cached answers that their token may not read");
+    take_back(&revoked, "asks");
+    revoked.get(DB).expect(403);
+    denied.get(DB).expect(403);
+    // The agent has spent none of its uses.
+    counted.get(DB).expect(200);
+
+    server.kill();
+    for client in [&mut own, &mut kept] {
+        let answer = client.get(DB).expect(200);
+        assert_eq!(
+            (answer.header("x-cache"), &answer.json()["data"]["data"]["password"]),
+            (Some("HIT"), &json!("hunter1"))
+        );
+    }
+    own.get(mount).expect(200);
+    for (n, mut client) in [revoked, revoked_silent, denied, denied_silent, counted, stranger].into_iter().enumerate() {
+        assert_eq!(client.get(DB).status, 502, "client {n}");
+    }
+    for answer in [own.get("secret/data/deleted"), own.get("secret/data/unread"), wrap(&mut own)] {
+        answer.expect(502);
+    }
+    kept.post("auth/token/revoke-self", &json!({})).expect(502);
+    kept.get(DB).expect(502);
+}
+
+#[test]
+fn the_cache_ends_with_its_time() {
+    let mut server = server();
+    let (_agent, mut client) = agent(&server, "cache { use_auto_auth_token = true, max_stale = \"1s\" }");
+    client.get(DB).expect(200);
+    server.kill();
+    until("the answer is too old", || {
+        let answer = client.get(DB);
+        assert!(answer.status == 502 || answer.header("age") == Some("0"), "{}", answer.text());
+        answer.status == 502
+    });
+}
+
+#[test]
+fn a_silent_server_is_an_outage_and_a_sealed_one_is_not() {
+    let mut server = server();
+    let (_agent, mut client) = agent(&server, "cache { use_auto_auth_token = true }");
+    client.get(DB).expect(200);
+    server.signal("STOP");
+    until("the server stands still", || server.state() == 'T');
+    assert_eq!(client.get(DB).expect(200).header("x-cache"), Some("HIT"));
+    server.signal("CONT");
+    server.client().put("sys/seal", &json!({})).expect(204);
+    client.get(DB).expect(503);
+    server.kill();
+    client.get(DB).expect(502);
+}
