@@ -17,6 +17,8 @@
 //!   latencies of all rounds are added up. The time before each round's window (`--warm-up`) is not counted.
 //! - *Keys* are drawn uniformly from `--keys` secrets, ten to a folder, made before and removed after the run, apart from
 //!   those that `--populate` leaves. The seeds are fixed: two runs ask for the same keys in the same order.
+//! - *Log-ins* go to a mount that is made for the workload and removed after it, with its tokens and entities. Each of
+//!   the `--callers` has logged in once before the first round. Credentials are drawn as keys are.
 //! - *Processor time per request* is that of the whole server process, from `/proc`, over warm-up and window: it is
 //!   less noisy than the rate. For the server it needs `--server-pid`.
 //! - *Of a cluster*, `--also` names the other nodes. A connection that breaks goes to the next node that takes it. The
@@ -34,6 +36,10 @@ mod endpoint;
 
 mod grants;
 
+mod logins;
+
+mod workload;
+
 mod load;
 
 mod bare;
@@ -45,14 +51,15 @@ pub(crate) mod responder;
 use std::num::NonZero;
 use std::time::Duration;
 
-use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use self::bare::Bare;
 use self::endpoint::Endpoint;
 use self::load::{Load, Node, Order, Tally};
+use self::logins::Mount;
 use self::report::{Line, Measured};
 use self::request::{Operation, Requests};
+use self::workload::Workload;
 use crate::client::Client;
 use crate::command::{Session, trim};
 use crate::error::CliError;
@@ -61,18 +68,20 @@ use crate::error::CliError;
 const BULK_CONNECTIONS: usize = 64;
 const CONNECTIONS_MAX: usize = 10_000;
 const KEYS_MAX: u64 = 10_000_000;
+const CALLERS_MAX: usize = 10_000;
 
 /// What to measure.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward bench --connections 1,64,256 --workload read,write\n  keyward bench --populate 1000000\n  keyward bench --populated --keys 1000000 --workload read"
+    after_help = "Examples:\n  keyward bench --connections 1,64,256 --workload read,write\n  keyward bench --populate 1000000\n  keyward bench --populated --keys 1000000 --workload read\n  keyward bench --connections 64 --workload approle,jwt-batch"
 )]
 pub(crate) struct Arguments {
     /// Other nodes of the same cluster: connections are dealt out to all of them in turn, the one at `--address` first
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     also: Vec<String>,
     /// What to do: `mix` reads, and writes one time in ten; `list` lists folders of ten; `grant`
-    /// reads by grants without a number of uses, `counted-grant` by grants that count them
+    /// reads by grants without a number of uses, `counted-grant` by grants that count them; `approle`, `jwt` and
+    /// `kubernetes` log in for service tokens, and with `-batch` for batch tokens
     #[arg(long, value_enum, value_delimiter = ',', default_value = "read")]
     workload: Vec<Workload>,
     /// Connections, each with one request in flight
@@ -90,6 +99,9 @@ pub(crate) struct Arguments {
     /// Secrets to read and write
     #[arg(long, value_name = "NUMBER", default_value = "1000")]
     keys: u64,
+    /// Callers that log in: roles of AppRole, or subjects with 16 JWTs each
+    #[arg(long, value_name = "NUMBER", default_value = "256")]
+    callers: usize,
     /// Bytes of each value
     #[arg(long, value_name = "BYTES", default_value = "300")]
     value_size: usize,
@@ -105,7 +117,7 @@ pub(crate) struct Arguments {
     /// Process id of the server on this machine, to show its processor time and memory
     #[arg(long, value_name = "PID")]
     server_pid: Option<u32>,
-    /// Only make that many secrets, and leave them
+    /// Only make that many secrets, or tokens if the workload logs in, and leave them
     #[arg(long, value_name = "NUMBER", conflicts_with = "populated")]
     populate: Option<u64>,
     /// The secrets are there already; leave them
@@ -116,42 +128,6 @@ pub(crate) struct Arguments {
     no_bare: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Workload {
-    Read,
-    Write,
-    Mix,
-    List,
-    Grant,
-    CountedGrant,
-}
-
-impl Workload {
-    /// Keys in this order.
-    const fn order(self, keys: u64) -> Order {
-        let (usual, write_percent) = match self {
-            Self::Read => (Operation::Read, 0),
-            Self::Write => (Operation::Write, 0),
-            Self::Mix => (Operation::Read, 10),
-            Self::List => (Operation::List, 0),
-            Self::Grant => (Operation::Grant, 0),
-            Self::CountedGrant => (Operation::CountedGrant, 0),
-        };
-        Order::Random { keys, usual, write_percent }
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Mix => "mix",
-            Self::List => "list",
-            Self::Grant => "grant",
-            Self::CountedGrant => "counted-grant",
-        }
-    }
-}
-
 /// Runs the benchmark.
 ///
 /// # Errors
@@ -160,9 +136,12 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     arguments.check()?;
     let clients = clients(session, &arguments.also)?;
     let folder = arguments.folder();
+    let uses_secrets = arguments.workload.iter().any(|workload| workload.login().is_none());
     let mut nodes = Vec::with_capacity(clients.len());
     for client in &clients {
-        check_mount(client, trim(&arguments.mount))?;
+        if uses_secrets {
+            check_mount(client, trim(&arguments.mount))?;
+        }
         nodes.push(Node {
             endpoint: Endpoint::of(client)?,
             requests: Requests::new(client, trim(&arguments.mount), &folder, arguments.value_size),
@@ -170,11 +149,21 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     }
     let keys = arguments.populate.unwrap_or(arguments.keys);
     let bulk = |nodes: &[Node], operation| Bulk { nodes, threads: arguments.threads(), keys }.run(operation);
-    if !arguments.populated {
+    if arguments.populate.is_some() && arguments.workload.iter().any(|workload| workload.login().is_some()) {
+        let [workload] = arguments.workload[..] else {
+            return Err(CliError::Usage("--populate makes tokens by one workload; name only that one".into()));
+        };
+        let mount = set_up(session, arguments, workload, &clients, &mut nodes)?;
+        let path = mount.map(|mount| mount.path).unwrap_or_default();
+        session.output.hint(&format!("making {keys} tokens; `keyward auth disable {path}` ends them …"));
+        return report::populated(session, "Tokens", keys, bulk(&nodes, Operation::Login)?);
+    }
+    let makes_secrets = uses_secrets && !arguments.populated;
+    if makes_secrets {
         session.output.hint(&format!("making {keys} secrets below {}/{folder} …", trim(&arguments.mount)));
         let seconds = bulk(&nodes, Operation::Write)?;
         if arguments.populate.is_some() {
-            return report::populated(session, keys, seconds);
+            return report::populated(session, "Secrets", keys, seconds);
         }
     }
     for workload in [Workload::Grant, Workload::CountedGrant] {
@@ -186,19 +175,19 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     }
     let memory = || arguments.server_pid.and_then(report::memory_mib);
     let memory_before = memory();
-    let lines = measure(session, arguments, &nodes);
+    let lines = measure_all(session, arguments, &clients, &mut nodes);
     let memory_after = memory();
     if let (Some(before), Some(after)) = (memory_before, memory_after) {
         session.output.hint(&format!("memory of the server: {before} MiB before measuring, {after} MiB after"));
     }
-    if !arguments.populated {
+    if makes_secrets {
         session.output.hint("removing them …");
         bulk(&nodes, Operation::Remove)?;
     }
     let settings = json!({
         "addresses": clients.iter().map(|client| client.base().as_str()).collect::<Vec<_>>(), "keys": keys, "value_bytes": arguments.value_size, "rounds": arguments.rounds,
         "duration_s": arguments.duration, "warm_up_s": arguments.warm_up, "threads": arguments.threads(),
-        "cores": cores(), "server_mib_before": memory_before, "server_mib_after": memory_after,
+        "callers": arguments.callers, "cores": cores(), "server_mib_before": memory_before, "server_mib_after": memory_after,
     });
     report::write(session, &settings, &lines?)
 }
@@ -215,31 +204,74 @@ fn clients(session: &mut Session, also: &[String]) -> Result<Vec<Client>, CliErr
     Ok(clients)
 }
 
-fn measure(session: &mut Session, arguments: &Arguments, nodes: &[Node]) -> Result<Vec<Line>, CliError> {
+/// Makes the mount of a workload that logs in, and gives the nodes its requests.
+fn set_up<'a>(
+    session: &mut Session,
+    arguments: &Arguments,
+    workload: Workload,
+    clients: &'a [Client],
+    nodes: &mut [Node],
+) -> Result<Option<Mount<'a>>, CliError> {
+    let (Some((method, token_type)), Some(client)) = (workload.login(), clients.first()) else { return Ok(None) };
+    let path = format!("{}-{}-{}", trim(&arguments.prefix), workload.name(), std::process::id());
+    session.output.hint(&format!("making {} callers at auth/{path} …", arguments.callers));
+    let mut mount = Mount::enable(client, method, path)?;
+    if let Err(error) = mount.prepare(arguments.callers, token_type) {
+        // The first error is the one to tell.
+        drop(mount.remove());
+        return Err(error);
+    }
+    nodes.iter_mut().zip(clients).for_each(|(node, client)| node.requests.set_logins(client, &mount));
+    Ok(Some(mount))
+}
+
+fn measure_all(
+    session: &mut Session,
+    arguments: &Arguments,
+    clients: &[Client],
+    nodes: &mut [Node],
+) -> Result<Vec<Line>, CliError> {
+    let mut lines = Vec::new();
+    for &workload in &arguments.workload {
+        let mount = set_up(session, arguments, workload, clients, nodes)?;
+        let keys = mount.as_ref().map_or(arguments.keys, |mount| mount.credentials.len() as u64);
+        let measured = measure(session, arguments, workload, keys, nodes);
+        let removed = mount.map_or(Ok(()), Mount::remove);
+        lines.extend(measured?);
+        removed?;
+    }
+    Ok(lines)
+}
+
+fn measure(
+    session: &mut Session,
+    arguments: &Arguments,
+    workload: Workload,
+    keys: u64,
+    nodes: &[Node],
+) -> Result<Vec<Line>, CliError> {
     let Some(first) = nodes.first() else { return Err(CliError::Usage("no address".into())) };
-    let sizes = load::sample(first)?;
+    let sizes = load::sample(first, workload.operation())?;
     let bare = if arguments.no_bare { None } else { Some(Bare::start(first, sizes)?) };
     let mut lines = Vec::new();
-    for workload in &arguments.workload {
-        for connections in &arguments.connections {
-            session.output.hint(&format!("{}, {connections} connections …", workload.name()));
-            let load = |nodes| Load {
-                nodes,
-                connections: *connections,
-                threads: arguments.threads(),
-                order: workload.order(arguments.keys),
-                warm_up: Duration::from_secs_f64(arguments.warm_up),
-                window: Duration::from_secs_f64(arguments.duration),
-            };
-            let mut line = Line::new(workload.name(), *connections);
-            for _ in 0..arguments.rounds {
-                line.server.add(round(&load(nodes), arguments.server_pid)?);
-                if let Some(bare) = &bare {
-                    line.bare.get_or_insert_with(Measured::default).add(round(&load(bare.nodes()), Some(bare.pid()))?);
-                }
+    for connections in &arguments.connections {
+        session.output.hint(&format!("{}, {connections} connections …", workload.name()));
+        let load = |nodes| Load {
+            nodes,
+            connections: *connections,
+            threads: arguments.threads(),
+            order: workload.order(keys),
+            warm_up: Duration::from_secs_f64(arguments.warm_up),
+            window: Duration::from_secs_f64(arguments.duration),
+        };
+        let mut line = Line::new(workload.name(), *connections);
+        for _ in 0..arguments.rounds {
+            line.server.add(round(&load(nodes), arguments.server_pid)?);
+            if let Some(bare) = &bare {
+                line.bare.get_or_insert_with(Measured::default).add(round(&load(bare.nodes()), Some(bare.pid()))?);
             }
-            lines.push(line);
         }
+        lines.push(line);
     }
     Ok(lines)
 }
@@ -286,6 +318,7 @@ impl Arguments {
         };
         within("connections", self.connections.iter().all(|number| (1..=CONNECTIONS_MAX).contains(number)))?;
         within("keys", (1..=KEYS_MAX).contains(&self.keys))?;
+        within("callers", (1..=CALLERS_MAX).contains(&self.callers))?;
         within("populate", self.populate.is_none_or(|keys| (1..=KEYS_MAX).contains(&keys)))?;
         within("duration", self.duration > 0.0 && self.duration <= 3600.0)?;
         within("warm-up", (0.0..=3600.0).contains(&self.warm_up))?;

@@ -141,6 +141,20 @@ fn a_server_to_try() {
     for result in report["results"].as_array().unwrap() {
         assert_eq!(result["server"]["errors"], json!({}), "{result}");
     }
+    let methods = good(&["auth", "list", "-format=json"], "");
+    let logins = "--workload=approle,approle-batch,jwt,jwt-batch,kubernetes,kubernetes-batch";
+    let report = good(&[&bench[..], &[logins, "--callers=2", "--rounds=1"]].concat(), "");
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["results"].as_array().unwrap().len(), 6);
+    for result in report["results"].as_array().unwrap() {
+        assert_eq!(result["server"]["errors"], json!({}), "{result}");
+    }
+    assert_eq!(good(&["auth", "list", "-format=json"], ""), methods);
+    assert_eq!(code(&["list", "identity/entity/id"]), Some(2), "no entity is left");
+    let tokens = || good(&["list", "auth/token/accessors"], "").lines().count();
+    let before = tokens();
+    good(&["bench", "--workload=approle", "--callers=2", "--populate=10"], "");
+    assert_eq!(tokens(), before + 2 + 10);
     server.stop();
     assert_eq!(code(&["status"]), Some(1));
 }

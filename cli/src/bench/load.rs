@@ -154,36 +154,35 @@ impl Load<'_> {
 pub(crate) struct Sizes {
     /// To a read.
     pub(crate) read: usize,
-    /// To a write.
+    /// To a write or a log-in.
     pub(crate) write: usize,
     /// To a list of a folder.
     pub(crate) list: usize,
 }
 
-/// Sends one request of each kind, and says how long the answers are.
+/// Sends one request of each kind that goes with `operation`, and says how long the answers are.
 ///
 /// # Errors
 /// A connection that fails, or a status that is not 200.
-pub(crate) fn sample(node: &Node) -> Result<Sizes, CliError> {
+pub(crate) fn sample(node: &Node, operation: Operation) -> Result<Sizes, CliError> {
     let failed = |error: io::Error| CliError::Unexpected(format!("a first request failed: {error}"));
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let mut requests = node.requests.clone();
     runtime.block_on(async {
         let mut stream = node.endpoint.connect().await.map_err(failed)?;
         let mut reader = Reader::new();
-        let mut sizes = Sizes { read: 0, write: 0, list: 0 };
-        for (operation, size) in [
-            (Operation::Write, &mut sizes.write),
-            (Operation::Read, &mut sizes.read),
-            (Operation::List, &mut sizes.list),
-        ] {
+        let mut size = async |operation| {
             let answer = exchange(&mut stream, &mut reader, requests.bytes(operation, 0)).await.map_err(failed)?;
             if answer.status != 200 {
                 return Err(CliError::Unexpected(format!("a first {operation:?} was answered with {}", answer.status)));
             }
-            *size = answer.body_bytes;
+            Ok(answer.body_bytes)
+        };
+        if operation == Operation::Login {
+            return Ok(Sizes { write: size(operation).await?, read: 0, list: 0 });
         }
-        Ok(sizes)
+        let write = size(Operation::Write).await?;
+        Ok(Sizes { write, read: size(Operation::Read).await?, list: size(Operation::List).await? })
     })
 }
 

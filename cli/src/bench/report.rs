@@ -13,7 +13,7 @@ use crate::error::CliError;
 
 /// One workload on one number of connections.
 pub(crate) struct Line {
-    workload: &'static str,
+    workload: String,
     connections: usize,
     /// The server under test.
     pub(crate) server: Measured,
@@ -46,7 +46,7 @@ impl Default for Measured {
 
 impl Line {
     /// A line without rounds.
-    pub(crate) fn new(workload: &'static str, connections: usize) -> Self {
+    pub(crate) fn new(workload: String, connections: usize) -> Self {
         Self { workload, connections, server: Measured::default(), bare: None }
     }
 
@@ -103,7 +103,7 @@ impl Measured {
         let optional =
             |number: Option<f64>, digits: usize| number.map_or("-".into(), |number| format!("{number:.digits$}"));
         vec![
-            line.workload.to_owned(),
+            line.workload.clone(),
             line.connections.to_string(),
             name.to_owned(),
             format!("{:.0}", self.rate()),
@@ -154,16 +154,17 @@ pub(crate) fn write(session: &mut Session, settings: &Value, lines: &[Line]) -> 
     session.output.rows(&json!({"settings": settings, "results": results}), &headers, &rows)
 }
 
-/// Says how long it took to fill the store.
+/// Says how long it took to make so many `things`: `Secrets` or `Tokens`.
 ///
 /// # Errors
 /// The output cannot be written.
-pub(crate) fn populated(session: &mut Session, keys: u64, seconds: f64) -> Result<(), CliError> {
+pub(crate) fn populated(session: &mut Session, things: &str, keys: u64, seconds: f64) -> Result<(), CliError> {
     #[expect(clippy::cast_precision_loss, reason = "at most ten million")]
     let rate = keys as f64 / seconds.max(f64::MIN_POSITIVE);
-    let document = json!({"secrets": keys, "seconds": rounded(seconds, 2), "secrets_per_s": rounded(rate, 1)});
+    let name = things.to_ascii_lowercase();
+    let document = json!({&name: keys, "seconds": rounded(seconds, 2), format!("{name}_per_s"): rounded(rate, 1)});
     let row = vec![keys.to_string(), format!("{seconds:.1}"), format!("{rate:.0}")];
-    session.output.rows(&document, &["Secrets", "Seconds", "Secrets/s"], &[row])
+    session.output.rows(&document, &[things, "Seconds", &format!("{things}/s")], &[row])
 }
 
 /// User and system time of a process so far, from `/proc/<pid>/stat`. `None` where there is no such file.

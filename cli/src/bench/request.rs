@@ -1,8 +1,11 @@
 //! Requests as bytes, rendered once. Only the digits of the key change.
 
+use std::sync::Arc;
+
 use serde_json::json;
 
 use super::grants::Grant;
+use super::logins::Mount;
 use crate::client::{Client, encode_path};
 
 /// Digits of a folder's number.
@@ -25,6 +28,8 @@ pub(crate) enum Operation {
     Grant,
     /// Read by a grant that counts its uses.
     CountedGrant,
+    /// Log in.
+    Login,
 }
 
 /// The requests for one server, one of each kind.
@@ -37,6 +42,8 @@ pub(crate) struct Requests {
     /// Whole requests, one for each grant.
     grants: Vec<Vec<u8>>,
     counted_grants: Vec<Vec<u8>>,
+    /// Whole requests, one for each credential. Shared, since each connection has a copy of this.
+    logins: Arc<[Vec<u8>]>,
 }
 
 /// A request with a key in it.
@@ -65,6 +72,7 @@ impl Requests {
             remove: render("DELETE", "metadata", ""),
             grants: Vec::new(),
             counted_grants: Vec::new(),
+            logins: Arc::default(),
         }
     }
 
@@ -83,12 +91,22 @@ impl Requests {
         }
     }
 
+    /// Sets the log-ins: those at this mount, which carry no token.
+    pub(crate) fn set_logins(&mut self, client: &Client, mount: &Mount<'_>) {
+        let head = anonymous_head(client, "POST", &format!("auth/{}/login", encode_path(&mount.path)));
+        let render = |body: &String| {
+            format!("{head}content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into_bytes()
+        };
+        self.logins = mount.credentials.iter().map(|body| render(body.expose())).collect();
+    }
+
     /// The bytes of one request, for the key of this number.
     pub(crate) fn bytes(&mut self, operation: Operation, key: u64) -> &[u8] {
         let number = usize::try_from(key).unwrap_or_default();
         let template = match operation {
             Operation::Grant => return &self.grants[number % self.grants.len()],
             Operation::CountedGrant => return &self.counted_grants[number % self.counted_grants.len()],
+            Operation::Login => return &self.logins[number % self.logins.len()],
             Operation::Read => &mut self.read,
             Operation::Write => &mut self.write,
             Operation::List => &mut self.list,
@@ -130,13 +148,19 @@ impl Template {
 
 /// The beginning of a request as `client` would send it, up to the fields of its body.
 fn head(client: &Client, verb: &str, path: &str) -> String {
+    let mut head = anonymous_head(client, verb, path);
+    if let Some(token) = &client.target().token {
+        head.push_str(&format!("x-vault-token: {}\r\n", token.expose()));
+    }
+    head
+}
+
+/// The same without a token.
+fn anonymous_head(client: &Client, verb: &str, path: &str) -> String {
     let (base, target) = (client.base(), client.target());
     let host = base.host_str().unwrap_or_default();
     let port = base.port().map(|port| format!(":{port}")).unwrap_or_default();
     let mut head = format!("{verb} {}/v1/{path} HTTP/1.1\r\nhost: {host}{port}\r\n", base.path().trim_end_matches('/'));
-    if let Some(token) = &target.token {
-        head.push_str(&format!("x-vault-token: {}\r\n", token.expose()));
-    }
     if let Some(namespace) = &target.namespace {
         head.push_str(&format!("x-vault-namespace: {namespace}\r\n"));
     }

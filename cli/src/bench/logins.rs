@@ -1,0 +1,164 @@
+//! Log-ins to measure: a mount of the run's own, its roles, and credentials for them.
+
+use std::collections::BTreeSet;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_model::{Clock as _, Secret};
+use keyward_server::clock::SystemClock;
+use rcgen::{KeyPair, SigningKey as _};
+use serde_json::{Value, json};
+
+use crate::client::{self, Client};
+use crate::error::CliError;
+
+/// Different JWTs of each subject.
+const JWTS_OF_A_CALLER: usize = 16;
+/// Seconds that credentials and tokens live.
+const TTL_S: i64 = 24 * 3600;
+/// The name of the role, and the audience of JWTs.
+const NAME: &str = "keyward-bench";
+/// Never asked: the mount has the key.
+const ISSUER: &str = "https://keyward-bench.invalid";
+
+/// A log-in method.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Method {
+    AppRole,
+    Jwt,
+    /// With local validation.
+    Kubernetes,
+}
+
+/// A mount that takes log-ins.
+pub(crate) struct Mount<'a> {
+    client: &'a Client,
+    method: Method,
+    /// Below `auth/`.
+    pub(crate) path: String,
+    /// Bodies of log-in requests. Neighbours are of different callers.
+    pub(crate) credentials: Vec<Secret<String>>,
+    /// Those that the log-ins made.
+    entities: BTreeSet<String>,
+}
+
+impl<'a> Mount<'a> {
+    /// Enables the method at `path`, which must be free.
+    ///
+    /// # Errors
+    /// The server refuses.
+    pub(crate) fn enable(client: &'a Client, method: Method, path: String) -> Result<Self, CliError> {
+        let kind = match method {
+            Method::AppRole => "approle",
+            Method::Jwt => "jwt",
+            Method::Kubernetes => "kubernetes",
+        };
+        client.post(&format!("sys/auth/{path}"), &json!({"type": kind, "description": "made by keyward bench"}))?;
+        Ok(Self { client, method, path, credentials: Vec::new(), entities: BTreeSet::new() })
+    }
+
+    /// Makes roles and credentials for so many callers, and logs each in once, which makes its entity.
+    ///
+    /// # Errors
+    /// The server refuses.
+    pub(crate) fn prepare(&mut self, callers: usize, token_type: &str) -> Result<(), CliError> {
+        let role = json!({"token_type": token_type, "token_ttl": TTL_S});
+        let bodies = match self.method {
+            Method::AppRole => (0..callers).map(|caller| self.secret_id(caller, role.clone())).collect(),
+            Method::Jwt | Method::Kubernetes => self.jwts(callers, role),
+        }?;
+        for body in bodies.iter().take(callers) {
+            let answer = self.post("login", body)?;
+            self.entities.extend(answer["auth"]["entity_id"].as_str().filter(|id| !id.is_empty()).map(str::to_owned));
+        }
+        self.credentials = bodies.iter().map(|body| Secret::new(body.to_string())).collect();
+        Ok(())
+    }
+
+    /// Disables the method, which ends its tokens, and removes the entities.
+    ///
+    /// # Errors
+    /// The server refuses.
+    pub(crate) fn remove(self) -> Result<(), CliError> {
+        let entities = self.entities.iter().map(|id| format!("identity/entity/id/{id}"));
+        for path in [format!("sys/auth/{}", self.path)].into_iter().chain(entities) {
+            self.client.send(client::Method::Delete, &path, &[], None)?;
+        }
+        Ok(())
+    }
+
+    fn post(&self, path: &str, body: &Value) -> Result<Value, CliError> {
+        Ok(self.client.post(&format!("auth/{}/{path}", self.path), body)?.body)
+    }
+
+    /// A role for one caller, and its credentials.
+    fn secret_id(&self, caller: usize, mut role: Value) -> Result<Value, CliError> {
+        let name = format!("{NAME}-{caller}");
+        role["role_id"] = json!(uuid(caller));
+        role["secret_id_ttl"] = json!(TTL_S);
+        self.post(&format!("role/{name}"), &role)?;
+        let made = self.post(&format!("role/{name}/secret-id"), &json!({}))?;
+        Ok(json!({"role_id": role["role_id"], "secret_id": made["data"]["secret_id"]}))
+    }
+
+    /// One role for all callers, and their tokens: RS256 with 2048 bits, as Kubernetes and GitHub sign.
+    fn jwts(&self, callers: usize, mut role: Value) -> Result<Vec<Value>, CliError> {
+        let failed = |error: rcgen::Error| CliError::Local(format!("cannot sign JWTs: {error}"));
+        let key = KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).map_err(failed)?;
+        if self.method == Method::Jwt {
+            self.post("config", &json!({"jwt_validation_pubkeys": [key.public_key_pem()], "bound_issuer": ISSUER}))?;
+            role["role_type"] = json!("jwt");
+            role["user_claim"] = json!("sub");
+            role["bound_audiences"] = json!([NAME]);
+        } else {
+            let authority = rcgen::CertificateParams::default().self_signed(&key).map_err(failed)?;
+            self.configure_cluster(&key.public_key_pem(), &authority.pem())?;
+            role["bound_service_account_names"] = json!(["*"]);
+            role["bound_service_account_namespaces"] = json!([NAME]);
+            role["audience"] = json!(NAME);
+        }
+        self.post(&format!("role/{NAME}"), &role)?;
+        let (header, now_s) = (URL_SAFE_NO_PAD.encode(r#"{"alg":"RS256","typ":"JWT"}"#), SystemClock.now().seconds());
+        let sign = |number: usize| {
+            let signed = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims(number % callers, number, now_s)));
+            let signature = URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()).map_err(failed)?);
+            Ok(json!({"role": NAME, "jwt": format!("{signed}.{signature}")}))
+        };
+        (0..callers * JWTS_OF_A_CALLER).map(sign).collect()
+    }
+
+    fn configure_cluster(&self, key: &str, authority: &str) -> Result<(), CliError> {
+        let config = json!({
+            "kubernetes_host": ISSUER, "kubernetes_ca_cert": authority, "disable_local_ca_jwt": true,
+            "issuer": ISSUER, "pem_keys": [key], "local_validation": true,
+        });
+        self.post("config", &config)?;
+        let stored = self.client.get(&format!("auth/{}/config", self.path), &[])?;
+        if stored.is_some_and(|stored| stored.body["data"]["local_validation"] == true) {
+            return Ok(());
+        }
+        Err(CliError::Usage(
+            "this server cannot validate Kubernetes tokens locally; --workload=jwt sends the same tokens".into(),
+        ))
+    }
+}
+
+/// The claims of a pod's projected token.
+fn claims(caller: usize, number: usize, now_s: i64) -> String {
+    let account = format!("caller-{caller}");
+    let claims = json!({
+        "aud": [NAME], "exp": now_s + TTL_S, "iat": now_s - 600, "nbf": now_s - 600, "iss": ISSUER, "jti": uuid(number),
+        "kubernetes.io": {
+            "namespace": NAME,
+            "node": {"name": "node-1", "uid": uuid(0)},
+            "pod": {"name": format!("{account}-{number}"), "uid": uuid(number)},
+            "serviceaccount": {"name": account, "uid": uuid(caller)},
+        },
+        "sub": format!("system:serviceaccount:{NAME}:{account}"),
+    });
+    claims.to_string()
+}
+
+fn uuid(number: usize) -> String {
+    format!("00000000-0000-4000-8000-{number:012x}")
+}

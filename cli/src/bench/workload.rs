@@ -1,0 +1,66 @@
+//! What a run does.
+
+use clap::ValueEnum;
+
+use super::load::Order;
+use super::logins::Method;
+use super::request::Operation;
+
+/// What `--workload` names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Workload {
+    Read,
+    Write,
+    Mix,
+    List,
+    Grant,
+    CountedGrant,
+    Approle,
+    ApproleBatch,
+    Jwt,
+    JwtBatch,
+    Kubernetes,
+    KubernetesBatch,
+}
+
+impl Workload {
+    /// What is done as a rule.
+    pub(super) const fn operation(self) -> Operation {
+        match self {
+            Self::Read | Self::Mix => Operation::Read,
+            Self::Write => Operation::Write,
+            Self::List => Operation::List,
+            Self::Grant => Operation::Grant,
+            Self::CountedGrant => Operation::CountedGrant,
+            Self::Approle
+            | Self::ApproleBatch
+            | Self::Jwt
+            | Self::JwtBatch
+            | Self::Kubernetes
+            | Self::KubernetesBatch => Operation::Login,
+        }
+    }
+
+    /// The method and the type of its tokens, if it logs in.
+    pub(super) const fn login(self) -> Option<(Method, &'static str)> {
+        match self {
+            Self::Approle => Some((Method::AppRole, "service")),
+            Self::ApproleBatch => Some((Method::AppRole, "batch")),
+            Self::Jwt => Some((Method::Jwt, "service")),
+            Self::JwtBatch => Some((Method::Jwt, "batch")),
+            Self::Kubernetes => Some((Method::Kubernetes, "service")),
+            Self::KubernetesBatch => Some((Method::Kubernetes, "batch")),
+            Self::Read | Self::Write | Self::Mix | Self::List | Self::Grant | Self::CountedGrant => None,
+        }
+    }
+
+    /// Keys in this order.
+    pub(super) fn order(self, keys: u64) -> Order {
+        Order::Random { keys, usual: self.operation(), write_percent: if self == Self::Mix { 10 } else { 0 } }
+    }
+
+    /// As it is written on the command line.
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
