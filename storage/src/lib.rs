@@ -6,7 +6,7 @@
 //! One [`Writer`] applies log entries; a [`Reader`] per thread looks things up; a thread in the background calls
 //! [`Store::settle`] and [`Store::checkpoint`]. Reading order: [`entry`] (what is applied), [`digest`] (what a row adds to
 //! the sum), [`store`] (the state), `current` (its file), `connect` and `migrate` (how that is opened), `memtable` (what is not
-//! in there yet), `scrub` (what must not stay there), `base` (how it gets there), [`writer`], `plan` (whether a command fits), `lookup` (what the database says), `recent` (what a reader was asked
+//! in there yet), `scrub` (what must not stay there), `base` (how it gets there), [`writer`], `plan` (whether a command fits), `lookup` (what the database says), `indexes` (whether they are sound), `recent` (what a reader was asked
 //! for again), [`reader`], [`checkpoint`], [`snapshot`], [`load`].
 
 pub mod error;
@@ -36,6 +36,8 @@ pub mod writer;
 mod plan;
 
 mod lookup;
+
+mod indexes;
 
 mod recent;
 

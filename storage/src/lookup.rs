@@ -185,11 +185,11 @@ pub(crate) fn membership(connection: &Connection) -> Result<Option<(Position, Ve
         .map_err(failed)
 }
 
-/// Hands over key and digest of every row of `tables`, without copying any.
-pub(crate) fn each_digest(
+/// Hands over every row of `tables` as it lies there, without copying any.
+pub(crate) fn each_parts(
     connection: &Connection,
     tables: &[Table],
-    mut take: impl FnMut(Table, &[u8], [u8; 32]),
+    mut take: impl FnMut(Table, &[u8], &Parts<'_>),
 ) -> Result<(), StoreError> {
     for &table in tables {
         let failed = |e: rusqlite::Error| StoreError::at(table.name(), &[], &e);
@@ -198,7 +198,7 @@ pub(crate) fn each_digest(
         while let Some(row) = rows.next().map_err(failed)? {
             let key = key(row).map_err(failed)?;
             let parts = parts(row, 1).map_err(|e| StoreError::at(table.name(), key, &e))?;
-            take(table, key, parts.digest(table, key));
+            take(table, key, &parts);
         }
     }
     Ok(())
@@ -228,19 +228,6 @@ pub(crate) fn each_version<E: From<StoreError>>(
         let (id, wrapped, payload) = row.map_err(failed)?;
         take(id.cast_unsigned(), VersionBlob { wrapped, payload })
     })
-}
-
-/// Holds the indexes against their tables.
-pub(crate) fn check_indexes(connection: &Connection) -> Result<(), StoreError> {
-    for text in CHECK_INDEXES {
-        let failed = |e: rusqlite::Error| StoreError::doing("checking an index", &e);
-        let mut statement = connection.prepare_cached(text).map_err(failed)?;
-        let answer: String = statement.query_row([], |row| row.get(0)).map_err(failed)?;
-        if answer != "ok" {
-            return Err(StoreError::corrupt("sqlite_schema", &[], answer));
-        }
-    }
-    Ok(())
 }
 
 /// The key in the first column, as it lies in the page.
@@ -303,18 +290,6 @@ pub(crate) const DUE: PerTable = per_table!(
     " WHERE due <= ?1 ORDER BY due, key LIMIT ?2"
 );
 const ALL: PerTable = per_table!("-- storage::lookup::all\nSELECT key, rev, grp, due, head, body FROM ", "");
-
-/// The tables with an index of their own.
-const CHECK_INDEXES: [&str; 8] = [
-    "-- storage::lookup::check_tokens\nPRAGMA integrity_check(tokens)",
-    "-- storage::lookup::check_wrapped\nPRAGMA integrity_check(wrapped)",
-    "-- storage::lookup::check_repeats\nPRAGMA integrity_check(repeats)",
-    "-- storage::lookup::check_subjects\nPRAGMA integrity_check(subjects)",
-    "-- storage::lookup::check_credentials\nPRAGMA integrity_check(credentials)",
-    "-- storage::lookup::check_grants\nPRAGMA integrity_check(grants)",
-    "-- storage::lookup::check_leases\nPRAGMA integrity_check(leases)",
-    "-- storage::lookup::check_works\nPRAGMA integrity_check(works)",
-];
 
 pub(crate) const VERSION: &str = "-- storage::lookup::version\nSELECT wrapped, payload FROM versions WHERE id = ?1";
 const ALL_VERSIONS: &str = "-- storage::lookup::all_versions\nSELECT id, wrapped, payload FROM versions";

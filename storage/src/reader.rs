@@ -9,6 +9,7 @@ use keyward_model::{Row, StateSum, Table, Timestamp, VersionBlob};
 use rusqlite::Connection;
 
 use crate::connect::{self, Role};
+use crate::indexes::Expected;
 use crate::memtable::{Kept, Latest, View};
 use crate::recent::Recent;
 use crate::store::Place;
@@ -380,12 +381,14 @@ impl Reader {
             };
             let latest = Table::ALL.map(|table| view.rows(table, &[], ALL));
             latest.iter().flat_map(BTreeMap::values).flatten().for_each(|kept| add(kept.digest));
-            lookup::each_digest(connection, &Table::ALL, |table, key, digest| {
+            let mut indexes = Expected::default();
+            lookup::each_parts(connection, &Table::ALL, |table, key, parts| {
+                indexes.add(table, key, parts);
                 if !latest[table as usize - 1].contains_key(key) {
-                    add(digest);
+                    add(parts.digest(table, key));
                 }
             })?;
-            lookup::check_indexes(connection)?;
+            indexes.check(connection)?;
             Ok(Verification { meta: view.standing.meta, found, rows })
         })
     }

@@ -124,7 +124,9 @@ fn check(connection: &Connection, file: &Path) -> Result<Meta, StoreError> {
         return Err(StoreError::corrupt("sqlite_schema", &[], answer));
     }
     let (meta, mut found) = (lookup::meta(connection)?, StateSum::default());
-    lookup::each_digest(connection, &migrate::tables(connection)?, |_, _, digest| found = found.plus(digest))?;
+    lookup::each_parts(connection, &migrate::tables(connection)?, |table, key, parts| {
+        found = found.plus(parts.digest(table, key));
+    })?;
     if found != meta.sum {
         return Err(StoreError::corrupt("applied", &[], "the rows do not add up to the stored sum"));
     }
