@@ -14,25 +14,27 @@ pub mod settings;
 
 pub mod turns;
 
+mod admitted;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_model::Table;
 use keyward_model::event::EventKind;
-use keyward_model::{Id, Table};
 use keyward_policy::{Ask, Operation, sanitize_policies};
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 
 use crate::core::app::Worker;
 use crate::core::context::Context;
+use crate::core::copies::Copies;
 use crate::core::endpoint::Reply;
 use crate::core::mounts::{self, Mount};
 use crate::core::record::{self, Principal};
 use crate::core::refusal::Refusal;
-use crate::core::subjects::admit::admit;
 use crate::core::subjects::asserted::Asserted;
-use crate::core::subjects::identity::Identity;
+use crate::core::subjects::identity;
 use crate::core::token::ttl::SECOND;
 use crate::core::token::{self, Origin, SessionName, Token, TokenKind, batch};
 
@@ -49,6 +51,8 @@ pub struct Logins {
     pub causes: causes::Causes,
     /// Configurations and roles, parsed.
     pub parsed: parsed::Cache,
+    /// Whom callers stood for at their last log-in.
+    admitted: Copies<admitted::Admitted>,
 }
 
 impl Logins {
@@ -56,6 +60,7 @@ impl Logins {
     pub fn clear(&self) {
         self.causes.clear();
         self.parsed.clear();
+        self.admitted.clear();
     }
 }
 
@@ -67,6 +72,7 @@ impl Default for Logins {
             turns: turns::Turns::new((cores / 2).max(1)),
             causes: causes::Causes::default(),
             parsed: parsed::Cache::default(),
+            admitted: Copies::default(),
         }
     }
 }
@@ -198,30 +204,14 @@ fn note_caller(context: &Context<'_>, principal: Principal) {
     });
 }
 
-/// The entity that the caller stands for, with what an issuer says about it.
-fn identify(context: &Context<'_>, draft: &mut Draft<'_>, who: &Who) -> Result<(Id, Identity), Refusal> {
-    let mount = context.mount()?;
-    let admitted = admit(draft, mount, &who.alias);
-    let Some(asserted) = &who.asserted else { return admitted };
-    let is_disabled = matches!(admitted, Err(Refusal::Forbidden(_)));
-    let updated = admitted.and_then(|(id, identity)| Ok((id, asserted.apply(draft, mount, &who.alias, id, identity)?)));
-    if let Err(Refusal::Forbidden(text) | Refusal::Malformed(text)) = &updated {
-        let cause = if is_disabled { "the entity is disabled" } else { text.as_ref() };
-        causes::note(context, &format!("{cause} (alias {:?})", who.alias));
-    }
-    match updated {
-        Err(Refusal::Forbidden(_)) => Err(Refusal::Forbidden("permission denied".into())),
-        other => other,
-    }
-}
-
 /// Makes the token of a log-in, in the command that confirms it.
 async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Refusal> {
-    let mount = context.mount()?;
-    let (token, text, identity, warning) = context
+    let (mount, format) = (context.mount()?, context.worker.tables()?.format);
+    let subjects = context.worker.app.barrier.generations().of(Table::Subjects);
+    let (token, text, admitted, warning) = context
         .write(|draft| {
             let who = (claim.0)(draft)?;
-            let (entity, identity) = identify(context, draft, &who)?;
+            let admitted = admitted::identify(context, draft, &who, subjects)?;
             let settings = &who.settings;
             let policies = sanitize_policies(&settings.policies, !settings.no_default_policy);
             if policies.iter().any(|name| name == "root") {
@@ -235,29 +225,29 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Re
                 uses: settings.uses,
                 uses_made: settings.uses,
                 bound_cidrs: settings.networks(context.request.source),
-                login: Some(Origin { mount: mount.id, alias: who.alias.clone() }),
-                entity: Some(entity),
+                login: Some(Origin { mount: mount.id, alias: who.alias }),
+                entity: Some(admitted.entity),
                 renewable: true,
                 ..Token::new(TokenKind::Service, &context.request.path, policies, draft.now(), draft.entropy())
             };
             let warning = token.begin(&settings.bounds(mount), settings.ttl_s.saturating_mul(SECOND), draft.now())?;
             let text = match settings.kind.on(mount.token_type.as_deref()) {
-                settings::Kind::Batch => batch::issue(draft, &mut token, b"")?,
+                settings::Kind::Batch => batch::issue_in(format, draft, &mut token, b"")?,
                 settings::Kind::Default | settings::Kind::Service => {
                     let text = token::fresh(draft.entropy());
                     let key = token::key_of(draft.keyring(), text.expose());
-                    token::put(draft, &key, &token, &mount.id.0)?; // it ends with the method
+                    token::put_new(draft, &key, &token, &mount.id.0)?; // it ends with the method
                     text
                 }
             };
             let name = if token.accessor.is_empty() { text.expose() } else { &token.accessor };
-            note_caller(context, Principal::Entity(entity));
+            note_caller(context, Principal::Entity(admitted.entity));
             let x5t = context.request.certificate.as_ref().map(|certificate| certificate.thumbprint().to_owned());
             context.note(|facts| facts.token = Some(Arc::new(SessionName { x5t, ..SessionName::of(name) })));
-            Ok((token, text, identity, warning))
+            Ok((token, text, admitted, warning))
         })
         .await?;
-    let mut answer = Answer::auth(identity.show(token.shown(text.expose(), token.creation_ttl_s)));
+    let mut answer = Answer::auth(identity::show(&admitted.policies, token.shown(text.expose(), token.creation_ttl_s)));
     if let Some(warning) = warning {
         answer.warn(warning);
     }
@@ -293,3 +283,6 @@ impl std::fmt::Debug for Claim<'_> {
         f.write_str("Claim(…)")
     }
 }
+
+#[cfg(test)]
+mod tests;

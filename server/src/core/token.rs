@@ -305,14 +305,30 @@ pub fn decode(opened: &Opened) -> Result<Token, Refusal> {
 /// # Errors
 /// A row cannot be read.
 pub fn put(draft: &mut Draft<'_>, key: &[u8; 32], token: &Token, parent: &[u8]) -> Result<(), Refusal> {
-    let body = serde_json::to_vec(token).map_err(|error| Refusal::internal(format!("token: {error}")))?;
-    let columns = Columns { group: parent.to_vec(), due: token.expires.map(|end| end.0), head: None };
+    let (columns, body) = encode(token, parent)?;
     draft.put(Table::Tokens, key, columns, &body)?;
     let accessor = draft.keyring().accessor_hash(token.accessor.as_bytes());
     if !draft.exists(Table::Accessors, &accessor)? {
         draft.put(Table::Accessors, &accessor, Columns::default(), key)?;
     }
     Ok(())
+}
+
+/// The same for a token whose text and accessor were drawn in this decision: neither is looked up.
+///
+/// # Errors
+/// As [`put`].
+pub fn put_new(draft: &mut Draft<'_>, key: &[u8; 32], token: &Token, parent: &[u8]) -> Result<(), Refusal> {
+    let (columns, body) = encode(token, parent)?;
+    draft.put_new(Table::Tokens, key, columns, &body)?;
+    let accessor = draft.keyring().accessor_hash(token.accessor.as_bytes());
+    Ok(draft.put_new(Table::Accessors, &accessor, Columns::default(), key)?)
+}
+
+fn encode(token: &Token, parent: &[u8]) -> Result<(Columns, Vec<u8>), Refusal> {
+    let mut body = Vec::with_capacity(1024);
+    serde_json::to_writer(&mut body, token).map_err(|error| Refusal::internal(format!("token: {error}")))?;
+    Ok((Columns { group: parent.to_vec(), due: token.expires.map(|end| end.0), head: None }, body))
 }
 
 /// The newest state of a token, within a decision.

@@ -76,9 +76,11 @@ impl Draft<'_> {
     }
 
     /// Whether the rows of a table that counts its changes are still those of this generation, also after all commands under
-    /// way.
+    /// way, and this one so far.
     pub fn stands(&self, table: Table, generation: u64) -> bool {
-        self.generations.of(table) == generation && self.pipeline.overlay.count(table) == 0
+        self.generations.of(table) == generation
+            && self.pipeline.overlay.count(table) == 0
+            && !self.touched.iter().any(|touched| touched.changed && touched.table == table)
     }
 
     /// Whether anything is to be changed so far.
@@ -165,6 +167,16 @@ impl Draft<'_> {
         touched.changed = true;
         self.change(Change::Put { table, row });
         Ok(())
+    }
+
+    /// Puts a row under a key that was just drawn, without asking the database for it. Should a row be there all the same,
+    /// the command is stale and changes nothing.
+    ///
+    /// # Errors
+    /// As [`Draft::put`].
+    pub fn put_new(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
+        self.touched.push(Touched { table, key: key.to_vec(), now: None, changed: false });
+        self.put(table, key, columns, body)
     }
 
     /// Takes a row away; no row is no error.

@@ -13,6 +13,8 @@ pub struct Generations {
     applied: AtomicU64,
     /// The newest stamp in the state, on whichever node it was given.
     newest: AtomicI64,
+    credentials: AtomicU64,
+    entries: AtomicU64,
     mounts: AtomicU64,
     policies: AtomicU64,
     policy_sets: AtomicU64,
@@ -26,6 +28,8 @@ pub struct Generations {
 impl Generations {
     fn counter(&self, table: Table) -> Option<&AtomicU64> {
         match table {
+            Table::Credentials => Some(&self.credentials),
+            Table::Entries => Some(&self.entries),
             Table::Mounts => Some(&self.mounts),
             Table::Policies => Some(&self.policies),
             Table::PolicySets => Some(&self.policy_sets),
@@ -71,8 +75,7 @@ impl Generations {
 
     /// Everything may have changed.
     pub fn all(&self) {
-        use Table::{Mounts, Policies, PolicySets, Subjects, Tenants, Tokens};
-        for table in [Mounts, Policies, PolicySets, Subjects, Tenants, Tokens] {
+        for table in Table::ALL {
             self.touched(table);
         }
     }

@@ -1,11 +1,12 @@
 //! `login`: a role id and a secret id become a token.
 //!
 //! Both halves of a log-in look at the same rows by the same rules: first at what this thread can read, so that wrong
-//! credentials hold nobody up, then within the command that takes a use of the secret id and makes the token.
+//! credentials hold nobody up, then within the command that takes a use of the secret id and makes the token. The second
+//! half reads nothing where no role and no secret id changed in between.
 
 use std::net::IpAddr;
 
-use keyward_model::{Id, Secret, Timestamp};
+use keyward_model::{Id, Secret, Table, Timestamp};
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext;
@@ -41,12 +42,21 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         return Err(Refusal::malformed("missing role_id"));
     }
     let mount = context.mount()?;
-    let now = context.worker.app.barrier.judged_at();
+    let barrier = &context.worker.app.barrier;
+    // Read first: a change that comes in between makes what is found old, never wrongly new.
+    let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.judged_at());
     let proof = async { check(&mut Seen::by(context.worker)?, mount.id, &given, now) };
-    lockout::guard(context, &given.role_id, proof).await?;
+    let mut found = Some(lockout::guard(context, &given.role_id, proof).await?);
     Ok(Claim::new(move |draft| {
         let now = draft.now();
-        let (role, secret) = check(draft, mount.id, &given, now)?;
+        let holds = |(_, secret): &Found| {
+            draft.stands(Table::Credentials, generation)
+                && secret.as_ref().is_none_or(|(_, secret)| !secret.is_expired(now))
+        };
+        let (role, secret) = match found.take().filter(holds) {
+            Some(found) => found,
+            None => check(draft, mount.id, &given, now)?,
+        };
         let used = secret.map(|(key, secret)| take_use(draft, mount.id, role.id, &key, secret)).transpose()?;
         Ok(who(mount, role, used))
     }))

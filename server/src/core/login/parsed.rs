@@ -1,10 +1,12 @@
 //! Parsed copies of the configurations and roles of log-in methods, with the keys and connections that belong to them.
 //!
-//! Every use reads the row and compares it with the bytes that the copy was made of, so no copy needs to be invalidated.
+//! After any change of an entry, the next use reads the row and compares it with the bytes that the copy was made of. So a copy
+//! outlives changes of other rows, and none needs to be invalidated.
 
 use std::any::Any;
 use std::collections::HashMap;
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use keyward_model::{Id, SecretBytes, Table};
@@ -29,6 +31,8 @@ pub struct Cache(RwLock<HashMap<Id, Copies>>);
 pub struct Parsed<T> {
     key: Vec<u8>,
     body: SecretBytes,
+    /// The last generation of the entries in which the row was seen to be this.
+    seen: AtomicU64,
     value: T,
 }
 
@@ -49,18 +53,23 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     path: &str,
 ) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
     let (barrier, cache) = (&worker.app.barrier, &worker.app.logins.parsed.0);
+    let kept = |all: &HashMap<Id, Copies>| Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok();
+    // Read first: a change that comes in between makes a copy old, never wrongly new.
+    let generation = barrier.generations().of(Table::Entries);
+    let copy = kept(&cache.read().unwrap_or_else(PoisonError::into_inner));
+    if copy.as_ref().is_some_and(|copy| copy.seen.load(Ordering::Relaxed) == generation) {
+        return Ok(copy);
+    }
     let key = Tree { mount, leaves: Table::Entries }.key(&*barrier.keyring()?, path);
     let Some(row) = barrier.read(worker.reader(), Table::Entries, &key)? else { return Ok(None) };
-    let current = |all: &HashMap<Id, Copies>| {
-        let copy = Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok()?;
-        (copy.key == key && copy.body.expose() == row.body.expose()).then_some(copy)
-    };
-    if let Some(copy) = current(&cache.read().unwrap_or_else(PoisonError::into_inner)) {
+    let is_current = |copy: &Arc<Parsed<T>>| copy.key == key && copy.body.expose() == row.body.expose();
+    if let Some(copy) = copy.filter(is_current) {
+        copy.seen.fetch_max(generation, Ordering::Relaxed);
         return Ok(Some(copy));
     }
     let (value, tables) = (decode(&row.body)?, worker.tables()?);
     let mut all = cache.write().unwrap_or_else(PoisonError::into_inner);
-    if let Some(copy) = current(&all) {
+    if let Some(copy) = kept(&all).filter(is_current) {
         return Ok(Some(copy));
     }
     if barrier.is_sealed() {
@@ -73,7 +82,7 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     if copies.len() >= COPIES_MAX {
         copies.retain(|path, _| !path.contains('/'));
     }
-    let copy = Arc::new(Parsed { key, body: row.body, value });
+    let copy = Arc::new(Parsed { key, body: row.body, seen: AtomicU64::new(generation), value });
     copies.insert(path.to_owned(), Arc::<Parsed<T>>::clone(&copy));
     Ok(Some(copy))
 }
@@ -92,6 +101,9 @@ impl<T> Parsed<T> {
     /// # Errors
     /// [`Refusal::Unavailable`]: it was changed or deleted.
     pub fn confirm(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        if draft.stands(Table::Entries, self.seen.load(Ordering::Relaxed)) {
+            return Ok(());
+        }
         match draft.get(Table::Entries, &self.key)? {
             Some(row) if row.body.expose() == self.body.expose() => Ok(()),
             _ => {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
+use serde::Serialize;
 
 use super::identity::Identity;
 use super::records::{Alias, Place};
@@ -12,7 +13,7 @@ use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
 
 /// See the module. Each log-in replaces what the one before said.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
 pub struct Asserted {
     /// Metadata of the alias.
     pub metadata: BTreeMap<String, String>,

@@ -58,21 +58,21 @@ impl Identity {
         let subject = Subject { entity: Some(entity), groups };
         Ok(Self { open, policies: policies.into_iter().collect(), subject })
     }
+}
 
-    /// The `auth` object of a token with what this gives: the policies of both, and which ones are from here.
-    pub fn show(&self, mut auth: Value) -> Value {
-        if self.policies.is_empty() {
-            return auth;
-        }
-        let own = auth.get("policies").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-        let all: BTreeSet<&str> = own.chain(self.policies.iter().map(String::as_str)).collect();
-        let all = json!(all);
-        if let Some(members) = auth.as_object_mut() {
-            members.insert("policies".into(), all);
-            members.insert("identity_policies".into(), json!(self.policies));
-        }
-        auth
+/// The `auth` object of a token whose entity gives these policies: those of both, and which ones are from the entity.
+pub fn show(policies: &[String], mut auth: Value) -> Value {
+    if policies.is_empty() {
+        return auth;
     }
+    let own = auth.get("policies").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    let all: BTreeSet<&str> = own.chain(policies.iter().map(String::as_str)).collect();
+    let all = json!(all);
+    if let Some(members) = auth.as_object_mut() {
+        members.insert("policies".into(), all);
+        members.insert("identity_policies".into(), json!(policies));
+    }
+    auth
 }
 
 impl Worker {
@@ -131,7 +131,7 @@ impl Worker {
     pub fn shown(&self, token: &Token, shown: &str, ttl_s: i64) -> Result<Value, Refusal> {
         let auth = token.shown(shown, ttl_s);
         match token.entity {
-            Some(entity) => Ok(self.identity_of(entity)?.show(auth)),
+            Some(entity) => Ok(show(&self.identity_of(entity)?.policies, auth)),
             None => Ok(auth),
         }
     }

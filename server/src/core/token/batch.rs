@@ -5,6 +5,7 @@
 //! made it is disabled, and for all paths when its policies are deleted.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -58,37 +59,52 @@ struct Facts {
 /// # Errors
 /// It would be a root token or have limited uses; it is too long; a member of the cluster does not know batch tokens.
 pub fn issue(draft: &mut Draft<'_>, token: &mut Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
+    issue_in(formats::FIRST, draft, token, parent)
+}
+
+/// The same where `format` is known to be in use, which may save a look-up.
+///
+/// # Errors
+/// As [`issue`].
+pub fn issue_in(
+    format: u32,
+    draft: &mut Draft<'_>,
+    token: &mut Token,
+    parent: &[u8],
+) -> Result<Secret<String>, Refusal> {
     if token.is_root() {
         return Err(Refusal::malformed("batch tokens cannot be root tokens"));
     }
     if token.uses != 0 {
         return Err(Refusal::malformed("batch tokens cannot have \"num_uses\" set"));
     }
-    formats::demand(draft, FORMAT)?;
-    let facts = Facts {
-        policies: token.policies.clone(),
-        path: token.path.clone(),
-        display_name: token.display_name.clone(),
-        meta: token.meta.clone(),
+    if format < FORMAT {
+        formats::demand(draft, FORMAT)?;
+    }
+    let facts = Sealed::First(Facts {
+        policies: take(&mut token.policies),
+        path: take(&mut token.path),
+        display_name: take(&mut token.display_name),
+        meta: token.meta.take(),
         orphan: token.orphan,
         created_s: token.created.seconds(),
         ttl_s: token.creation_ttl_s,
-        bound_cidrs: token.bound_cidrs.clone(),
-        login: token.login.as_ref().map(|login| (login.mount, login.alias.clone())),
-        role: token.role.clone(),
+        bound_cidrs: take(&mut token.bound_cidrs),
+        login: token.login.take().map(|login| (login.mount, login.alias)),
+        role: token.role.take(),
         entity: token.entity,
         parent: parent.to_vec(),
-    };
-    let body = postcard::to_stdvec(&Sealed::First(facts)).map_err(|error| Refusal::internal(error.to_string()))?;
-    let sealed = draft.keyring().seal_token(&body, draft.entropy());
-    let text = Secret::new(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(sealed)));
+    });
+    let body = postcard::to_extend(&facts, Vec::with_capacity(512));
+    let body = body.map_err(|error| Refusal::internal(error.to_string()))?;
+    (*token, _) = facts.into_token();
+    let mut text = Secret::new(PREFIX.to_owned());
+    URL_SAFE_NO_PAD.encode_string(draft.keyring().seal_token(&body, draft.entropy()), text.expose_mut());
     if text.expose().len() > TEXT_BYTES_MAX {
         return Err(Refusal::malformed(
             "a batch token carries its policies and metadata, and these are too long: ask for a service token",
         ));
     }
-    let (opened, _) = open(draft.keyring(), text.expose()).ok_or(Refusal::internal("a batch token does not open"))?;
-    *token = opened;
     Ok(text)
 }
 
@@ -101,35 +117,42 @@ pub fn is_like(text: &str) -> bool {
 pub fn open(keyring: &Keyring, text: &str) -> Option<(Token, Vec<u8>)> {
     let sealed = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
     let body = keyring.open_token(&sealed).ok()?;
-    let Sealed::First(facts) = postcard::from_bytes(body.expose()).ok()?;
-    let created = Timestamp(0).plus_seconds(facts.created_s);
-    let token = Token {
-        accessor: String::new(),
-        kind: TokenKind::Batch,
-        policies: facts.policies,
-        path: facts.path,
-        display_name: facts.display_name,
-        meta: facts.meta,
-        orphan: facts.orphan,
-        created,
-        issued: Some(created),
-        renewed: None,
-        creation_ttl_s: facts.ttl_s,
-        ttl_s: facts.ttl_s,
-        expires: Some(created.plus_seconds(facts.ttl_s)),
-        explicit_max_ttl_s: 0,
-        period_s: 0,
-        uses: 0,
-        uses_made: 0,
-        bound_cidrs: facts.bound_cidrs,
-        login: facts.login.map(|(mount, alias)| Origin { mount, alias }),
-        role: facts.role,
-        entity: facts.entity,
-        renewable: false,
-        cubbyhole: Id::ZERO,
-        imported: None,
-    };
-    Some((token, facts.parent))
+    postcard::from_bytes(body.expose()).ok().map(Sealed::into_token)
+}
+
+impl Sealed {
+    /// The token, and the row key of its parent.
+    fn into_token(self) -> (Token, Vec<u8>) {
+        let Self::First(facts) = self;
+        let created = Timestamp(0).plus_seconds(facts.created_s);
+        let token = Token {
+            accessor: String::new(),
+            kind: TokenKind::Batch,
+            policies: facts.policies,
+            path: facts.path,
+            display_name: facts.display_name,
+            meta: facts.meta,
+            orphan: facts.orphan,
+            created,
+            issued: Some(created),
+            renewed: None,
+            creation_ttl_s: facts.ttl_s,
+            ttl_s: facts.ttl_s,
+            expires: Some(created.plus_seconds(facts.ttl_s)),
+            explicit_max_ttl_s: 0,
+            period_s: 0,
+            uses: 0,
+            uses_made: 0,
+            bound_cidrs: facts.bound_cidrs,
+            login: facts.login.map(|(mount, alias)| Origin { mount, alias }),
+            role: facts.role,
+            entity: facts.entity,
+            renewable: false,
+            cubbyhole: Id::ZERO,
+            imported: None,
+        };
+        (token, facts.parent)
+    }
 }
 
 #[cfg(test)]
