@@ -16,6 +16,7 @@ pub mod turns;
 
 mod admitted;
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,6 @@ use crate::core::mounts::{self, Mount};
 use crate::core::record::{self, Principal};
 use crate::core::refusal::Refusal;
 use crate::core::subjects::asserted::Asserted;
-use crate::core::subjects::identity;
 use crate::core::token::ttl::SECOND;
 use crate::core::token::{self, Origin, SessionName, Token, TokenKind, batch};
 
@@ -51,6 +51,8 @@ pub struct Logins {
     pub causes: causes::Causes,
     /// Configurations and roles, parsed.
     pub parsed: parsed::Cache,
+    /// What a method read for credentials that were right, by their keyed hash.
+    pub proven: Copies<Box<dyn Any + Send + Sync>>,
     /// Whom callers stood for at their last log-in.
     admitted: Copies<admitted::Admitted>,
 }
@@ -60,6 +62,7 @@ impl Logins {
     pub fn clear(&self) {
         self.causes.clear();
         self.parsed.clear();
+        self.proven.clear();
         self.admitted.clear();
     }
 }
@@ -72,6 +75,7 @@ impl Default for Logins {
             turns: turns::Turns::new((cores / 2).max(1)),
             causes: causes::Causes::default(),
             parsed: parsed::Cache::default(),
+            proven: Copies::default(),
             admitted: Copies::default(),
         }
     }
@@ -247,7 +251,7 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Re
             Ok((token, text, admitted, warning))
         })
         .await?;
-    let mut answer = Answer::auth(identity::show(&admitted.policies, token.shown(text.expose(), token.creation_ttl_s)));
+    let mut answer = token.shown(text.expose(), token.creation_ttl_s, &admitted.policies);
     if let Some(warning) = warning {
         answer.warn(warning);
     }

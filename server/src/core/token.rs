@@ -12,6 +12,8 @@ pub mod reaper;
 
 mod revoke;
 
+mod shown;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,7 +24,6 @@ use keyward_model::{Entropy, Id, Secret, Table, Timestamp};
 use keyward_state::{Columns, Draft, Opened};
 use keyward_wire::cidr;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::core::app::Worker;
@@ -156,31 +157,6 @@ impl Token {
             cubbyhole: Id::random(entropy),
             imported: None,
         }
-    }
-
-    /// The `auth` object that tells of it: `shown` is the token itself, empty where only its accessor was known.
-    pub fn shown(&self, shown: &str, ttl_s: i64) -> Value {
-        let mut auth = json!({
-            "client_token": shown,
-            "accessor": self.accessor,
-            "policies": self.policies,
-            "token_policies": self.policies,
-            "metadata": self.meta,
-            "lease_duration": ttl_s,
-            "renewable": self.renewable,
-            "entity_id": self.entity.map_or_else(String::new, Id::to_uuid),
-            "token_type": self.kind.name(),
-            "orphan": self.orphan,
-            "mfa_requirement": null,
-            // As Vault has it: those that it was made with, also when some are gone.
-            "num_uses": self.uses.max(self.uses_made),
-        });
-        if self.policies.is_empty()
-            && let Some(members) = auth.as_object_mut()
-        {
-            members.remove("token_policies");
-        }
-        auth
     }
 
     /// When a token ended that was revoked and still has its row: before every moment, since the stamp of the revocation may

@@ -43,9 +43,7 @@ pub async fn wrap_if_asked(context: &Context<'_>, mut answer: Answer) -> Result<
         return Ok(answer);
     }
     envelope.injected = false;
-    let of_token =
-        envelope.auth.as_ref().and_then(|auth| auth["accessor"].as_str()).filter(|accessor| !accessor.is_empty());
-    let inside = of_token.map(str::to_owned).or_else(|| envelope.accessor.take());
+    let inside = envelope.accessor.take();
     let body =
         String::from_utf8(answer.body(context.request.id)).map_err(|_| Refusal::internal("an answer is not UTF-8"))?;
     let body = body.trim_end_matches('\n').to_owned();

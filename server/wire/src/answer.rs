@@ -48,9 +48,9 @@ pub enum Form {
 pub struct Envelope {
     /// `data` as JSON text; `None` is `null`.
     pub data: Option<Vec<u8>>,
-    /// `auth`. Boxed, as `wrap_info` is: few answers have them, and each is moved many times.
-    pub auth: Option<Box<Value>>,
-    /// `wrap_info`.
+    /// `auth` as JSON text.
+    pub auth: Option<Vec<u8>>,
+    /// `wrap_info`. Boxed: few answers have it, and each is moved many times.
     pub wrap_info: Option<Box<Value>>,
     /// `warnings`; empty is `null`.
     pub warnings: Vec<String>,
@@ -58,7 +58,7 @@ pub struct Envelope {
     pub lease_duration: i64,
     /// Whether the members of `data` also stand at the top level (pre-0.10 clients read them there).
     pub injected: bool,
-    /// Accessor of the credential that the answer hands out, where `auth` does not say it: a wrapping names it.
+    /// Accessor of the credential that the answer hands out: a wrapping names it.
     pub accessor: Option<String>,
     /// Raw answers have no newline at the end and take no warnings about parameters.
     pub raw: bool,
@@ -87,9 +87,10 @@ impl Answer {
         Self::new(200, Form::Envelope(envelope))
     }
 
-    /// 200 with `auth`.
-    pub fn auth(auth: Value) -> Self {
-        Self::new(200, Form::Envelope(Envelope { auth: Some(Box::new(auth)), ..Envelope::default() }))
+    /// 200 with `auth` given as JSON text, of the token with this accessor, if it has one.
+    pub fn auth(auth: Vec<u8>, accessor: &str) -> Self {
+        let accessor = (!accessor.is_empty()).then(|| accessor.to_owned());
+        Self::new(200, Form::Envelope(Envelope { auth: Some(auth), accessor, ..Envelope::default() }))
     }
 
     /// 200 without data.
@@ -195,7 +196,8 @@ impl Envelope {
     /// The members in Vault's order.
     fn render(&self, request: Id) -> Vec<u8> {
         let data: &[u8] = self.data.as_deref().unwrap_or(b"null");
-        let mut out = Vec::with_capacity(data.len() * if self.injected { 2 } else { 1 } + 220);
+        let auth: &[u8] = self.auth.as_deref().unwrap_or(b"null");
+        let mut out = Vec::with_capacity(data.len() * if self.injected { 2 } else { 1 } + auth.len() + 216);
         out.push(b'{');
         if self.injected {
             // The members come first, so that the envelope's own win where a client lets the last one win.
@@ -219,7 +221,7 @@ impl Envelope {
             out.extend_from_slice(&go_json::to_vec(&Value::from(self.warnings.clone())));
         }
         out.extend_from_slice(b",\"auth\":");
-        optional(&mut out, self.auth.as_deref());
+        out.extend_from_slice(auth);
         out.push(b'}');
         if !self.raw {
             out.push(b'\n');
@@ -286,7 +288,7 @@ mod tests {
     #[test]
     fn nothing_that_may_be_secret_is_printed() {
         let mut envelope =
-            Envelope { data: Some(b"hunter2".to_vec()), auth: Some(json!("hunter2").into()), ..Envelope::default() };
+            Envelope { data: Some(b"hunter2".to_vec()), auth: Some(b"hunter2".to_vec()), ..Envelope::default() };
         envelope.wrap_info = Some(json!("hunter2").into());
         envelope.warnings.push("hunter2".into());
         let printed = format!("{envelope:?} {:?}", Form::Bare(b"hunter2".to_vec()));

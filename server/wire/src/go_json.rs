@@ -11,6 +11,10 @@ struct GoFormatter;
 impl Formatter for GoFormatter {
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
         let mut rest = fragment;
+        // Hardly a text has one, and bytes are looked through much faster than characters. 0xe2 begins the last two.
+        if !fragment.bytes().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2)) {
+            return writer.write_all(fragment.as_bytes());
+        }
         while let Some(at) = rest.find(['<', '>', '&', '\u{2028}', '\u{2029}']) {
             let (plain, special) = rest.split_at(at);
             writer.write_all(plain.as_bytes())?;
@@ -48,9 +52,14 @@ impl Serialize for Sorted<'_> {
 
 /// `value` as JSON text.
 pub fn to_vec(value: &Value) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128);
-    // Writing a `Value` into memory has no failure.
-    let written = Sorted(value).serialize(&mut Serializer::with_formatter(&mut out, GoFormatter));
+    ordered_to_vec(&Sorted(value), 128)
+}
+
+/// The same of something whose members are in the order of their names already, and that has about so many `bytes`.
+pub fn ordered_to_vec(value: &impl Serialize, bytes: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(bytes);
+    // Writing into memory has no failure.
+    let written = value.serialize(&mut Serializer::with_formatter(&mut out, GoFormatter));
     debug_assert!(written.is_ok());
     out
 }

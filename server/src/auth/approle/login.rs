@@ -2,11 +2,12 @@
 //!
 //! Both halves of a log-in look at the same rows by the same rules: first at what this thread can read, so that wrong
 //! credentials hold nobody up, then within the command that takes a use of the secret id and makes the token. The second
-//! half reads nothing where no role and no secret id changed in between.
+//! half reads nothing where no role and no secret id changed in between, and neither does the next log-in by the same secret id.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use keyward_model::{Id, Secret, Table, Timestamp};
+use keyward_model::{Id, Secret, SecretBytes, Table, Timestamp};
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext;
@@ -14,6 +15,7 @@ use keyward_wire::gotext;
 use super::role::Role;
 use super::rows::{self, Key, Rows, Seen};
 use super::secret_id::{Left, SecretId, admit_by_role};
+use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::login::{Claim, Settings, Who, lockout};
 use crate::core::mounts::Mount;
@@ -33,6 +35,14 @@ struct Given {
 /// The role that a caller may use, and the secret id where it needs one.
 type Found = (Role, Option<(Key, SecretId)>);
 
+/// The rows of right credentials, as they are in this generation.
+struct Proven {
+    generation: u64,
+    role: Role,
+    key: Key,
+    secret: SecretId,
+}
+
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
     context.params.check(&FIELDS)?;
     let text = |field| context.params.string(field).map(|text| text.unwrap_or_default().trim().to_owned());
@@ -45,7 +55,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     let barrier = &context.worker.app.barrier;
     // Read first: a change that comes in between makes what is found old, never wrongly new.
     let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.judged_at());
-    let proof = async { check(&mut Seen::by(context.worker)?, mount.id, &given, now) };
+    let proof = async { recall(context.worker, mount.id, &given, generation, now) };
     let mut found = Some(lockout::guard(context, &given.role_id, proof).await?);
     Ok(Claim::new(move |draft| {
         let now = draft.now();
@@ -72,6 +82,30 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
             format!("failed to renew entry: role {} does not exist during renewal", gotext::quote(name)).into(),
         )
     })
+}
+
+/// [`check`] by what this thread can read, unless the same credentials were right in this generation and still are. Wrong ones
+/// always take the whole way.
+fn recall(worker: &Worker, mount: Id, given: &Given, generation: u64, now: Timestamp) -> Result<Found, Refusal> {
+    let (mut rows, copies) = (Seen::by(worker)?, &worker.app.logins.proven);
+    let (role_id, secret_id) = (given.role_id.as_bytes(), given.secret_id.expose().as_bytes());
+    let text = [b"approle login ", &mount.0[..], &role_id.len().to_be_bytes(), role_id, secret_id].concat();
+    let hash = rows.keyring().token_hash(SecretBytes::new(text).expose());
+    let (kept, of_copies) = copies.get(&hash);
+    if let Some(Proven { generation: of_rows, role, key, secret }) =
+        kept.as_deref().and_then(|kept| kept.downcast_ref())
+        && *of_rows == generation
+        && !secret.is_expired(now)
+        && secret.admit(given.source).and_then(|()| admit_by_role(role, given.source)).is_ok()
+    {
+        return Ok((role.clone(), Some((*key, secret.clone()))));
+    }
+    let found = check(&mut rows, mount, given, now)?;
+    if let (role, Some((key, secret @ SecretId { uses: 0, .. }))) = &found {
+        let proven = Proven { generation, role: role.clone(), key: *key, secret: secret.clone() };
+        copies.put(hash, Arc::new(Box::new(proven)), of_copies);
+    }
+    Ok(found)
 }
 
 /// Finds whom the credentials stand for. An unknown role id costs what a known one does, and nothing tells the two apart.

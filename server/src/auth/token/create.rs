@@ -162,7 +162,7 @@ pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answ
         })
         .await?;
 
-    let mut answer = Answer::auth(context.worker.shown(&fresh, text.expose(), fresh.creation_ttl_s)?);
+    let mut answer = context.worker.shown(&fresh, text.expose(), fresh.creation_ttl_s)?;
     let (known, now) = (context.worker.tables()?, context.worker.app.barrier.judged_at());
     let stands = |name: &str| known.policies.get(name).is_some_and(|policy| !policy.is_expired(now));
     let ghosts = fresh.policies.iter().filter(|name| *name != "root" && !stands(name));

@@ -96,7 +96,7 @@ async fn extend(
             Ok((token, granted.warning))
         })
         .await?;
-    let mut answer = Answer::auth(context.worker.shown(&token, shown, token.ttl_s)?);
+    let mut answer = context.worker.shown(&token, shown, token.ttl_s)?;
     if let Some(warning) = warning {
         answer.warn(warning);
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::core::app::Worker;
 use crate::core::record::Facts;
-use crate::testing::{ask, on_a_node, records};
+use crate::testing::{answer, ask, on_a_node, records, request};
 
 /// Somebody who has logged in so often that all is kept.
 struct Caller<'a> {
@@ -94,6 +94,28 @@ fn what_shuts_a_caller_out_does_so_at_once() {
             for (status, answer) in Caller::new(worker, method, number).await.around(verb, path, body).await {
                 assert!(status >= 400, "{method}, {verb} {path}: {answer}");
             }
+        }
+    });
+}
+
+#[test]
+fn a_secret_id_that_was_right_is_right_for_nobody_else() {
+    on_a_node(async |worker, _| {
+        let caller = Caller::new(worker, "approle", 0).await;
+        let bound = caller.around("POST", "MOUNT/role/web", &json!({"secret_id_bound_cidrs": "127.0.0.1/32"})).await;
+        assert_eq!(bound.map(|(status, _)| status), [200; 2]);
+        done(worker, "POST", "sys/auth/other", &json!({"type": "approle"})).await;
+        for (mount, role_id, secret_id, source, status) in [
+            ("approle0", "id", "secret", [127, 0, 0, 1], 200),
+            ("approle0", "id", "secret", [127, 0, 0, 2], 400),
+            ("approle0", "id", "secre", [127, 0, 0, 1], 400),
+            ("approle0", "ids", "ecret", [127, 0, 0, 1], 400),
+            ("other", "id", "secret", [127, 0, 0, 1], 400),
+        ] {
+            let body = json!({"role_id": role_id, "secret_id": secret_id}).to_string();
+            let mut asked = request(worker, "", "POST", &format!("auth/{mount}/login"), &body);
+            asked.source = source.into();
+            assert_eq!(answer(worker, asked).await.0, status, "{mount} {body} {source:?}");
         }
     });
 }

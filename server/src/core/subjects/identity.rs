@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use keyward_model::{Id, Table};
 use keyward_policy::{Subject, template};
-use serde_json::{Value, json};
+use keyward_wire::answer::Answer;
 
 use super::above;
 use super::rows::{self, Rows, Seen};
@@ -60,21 +60,6 @@ impl Identity {
     }
 }
 
-/// The `auth` object of a token whose entity gives these policies: those of both, and which ones are from the entity.
-pub fn show(policies: &[String], mut auth: Value) -> Value {
-    if policies.is_empty() {
-        return auth;
-    }
-    let own = auth.get("policies").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-    let all: BTreeSet<&str> = own.chain(policies.iter().map(String::as_str)).collect();
-    let all = json!(all);
-    if let Some(members) = auth.as_object_mut() {
-        members.insert("policies".into(), all);
-        members.insert("identity_policies".into(), json!(policies));
-    }
-    auth
-}
-
 impl Worker {
     /// What a session has from whom it stands for; `None` if that is nobody. Rows are read after a change of any subject, and
     /// what comes out as before is the same copy: rights that were compiled from it stay good.
@@ -124,15 +109,12 @@ impl Worker {
         Identity::of(&mut Seen { keyring: &keyring, reader: self.reader() }, entity)
     }
 
-    /// The `auth` object that tells of a token ([`Token::shown`]), with what it has from whom it stands for.
+    /// The answer that tells of a token ([`Token::shown`]), with what it has from whom it stands for.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
-    pub fn shown(&self, token: &Token, shown: &str, ttl_s: i64) -> Result<Value, Refusal> {
-        let auth = token.shown(shown, ttl_s);
-        match token.entity {
-            Some(entity) => Ok(show(&self.identity_of(entity)?.policies, auth)),
-            None => Ok(auth),
-        }
+    pub fn shown(&self, token: &Token, shown: &str, ttl_s: i64) -> Result<Answer, Refusal> {
+        let identity = token.entity.map(|entity| self.identity_of(entity)).transpose()?;
+        Ok(token.shown(shown, ttl_s, &identity.map(|identity| identity.policies).unwrap_or_default()))
     }
 }
