@@ -48,7 +48,7 @@ use crate::peers::Cluster;
 use crate::peers::authority::Authority;
 use crate::peers::dialer::Members;
 use crate::peers::node::{self, ClusterError};
-use crate::peers::rows;
+use crate::peers::{pending, rows, waiting};
 use crate::tls::{Acceptor, TlsError};
 use crate::{auth, house, system};
 
@@ -191,12 +191,16 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
     make_folder(&config.data)?;
-    node::refuse_unfinished(&config.data)?;
+    settle_waiting(&config)?;
+    // One that waits for its peers is invited again.
+    if config.cluster.peers.is_empty() || !waiting::is_marked(&config.data) {
+        node::refuse_unfinished(&config.data)?;
+    }
     recovery::forget_void_restore(&config.data)?;
     let identity = Identity::of_folder(&config.data, &*entropy)?;
     let called = identity::last_name(&config.data);
     config.cluster.node_name = config.cluster.node_name.or_else(|| called.clone());
-    let cluster = Arc::new(Cluster::of_folder(&config, &identity, &*entropy)?);
+    let cluster = Arc::new(Cluster::of_folder(&config, &identity, &*entropy)?.with_discovery(&config)?);
     if called.as_deref() != Some(cluster.name()) {
         if let Some(called) = called {
             tracing::warn!("this node is called `{}` from now on; it was `{called}`", cluster.name());
@@ -279,7 +283,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     }
     let tls = Acceptor::from_config(&config.listen, &config.data.join("tls"), clock.now().seconds())?;
     let listeners = listen(&mut config)?;
-    if cluster.trust().is_some() {
+    if cluster.trust().is_some() || cluster.discovery().is_some() {
         cluster.open(&barrier, &store).map_err(|source| BootError::NodePort { source })?;
     }
     let app = App::new(barrier, cluster, copies, config, store, outcomes, &house::REGISTRY);
@@ -545,6 +549,21 @@ fn recall_events(node: &Node, held: u64, events: &Events) -> Result<(), BootErro
     events
         .recall(held, |range| node.read_commands(range))
         .map_err(|source| BootError::File { path: "log".into(), source })
+}
+
+/// Marks the empty folder of a node that has peers, and makes that of a node that joined them a member's.
+fn settle_waiting(config: &Config) -> Result<(), BootError> {
+    let (data, has_peers) = (&config.data, !config.cluster.peers.is_empty());
+    let settled = match waiting::is_marked(data) {
+        false if has_peers => waiting::mark_if_new(data),
+        false => Ok(()),
+        // A release that does not know the mark may have been initialised here.
+        true if kind_in_folder(data)?.is_some() => waiting::unmark(data),
+        true if node::cluster_of(data)?.is_some() => waiting::discard(data),
+        true if has_peers || pending::is_kept(data) => Ok(()),
+        true => waiting::unmark(data),
+    };
+    settled.map_err(|source| BootError::File { path: data.clone(), source })
 }
 
 fn listen(config: &mut Config) -> Result<Vec<std::net::TcpListener>, BootError> {

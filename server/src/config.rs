@@ -13,6 +13,8 @@ pub use self::backup::Backup;
 
 /// How long a node's certificate is good for, unless the configuration says otherwise.
 pub const LEAF_S: i64 = 86_400;
+/// Members that a cluster can have: a majority of more costs more than it gives.
+pub const MEMBERS_MAX: usize = 9;
 /// The longest that a connection may be idle.
 const IDLE_S_MAX: u64 = 86_400;
 
@@ -215,6 +217,10 @@ pub struct Cluster {
     pub advertise: Option<String>,
     /// URL under which clients and other nodes reach the API of this one; default where it listens.
     pub api_address: Option<String>,
+    /// Host and node port of all nodes that become one cluster by themselves, with this one's `advertise` among them.
+    pub peers: Vec<String>,
+    /// The file with the secret by which `peers` know each other.
+    pub secret_file: Option<PathBuf>,
     /// How long a node that joined must have kept up before it votes.
     pub settle_s: u64,
     /// How long a node that was let in may take to come up; after that it is a member no more.
@@ -314,6 +320,8 @@ impl Default for Cluster {
             listen: None,
             advertise: None,
             api_address: None,
+            peers: Vec::new(),
+            secret_file: None,
             settle_s: 10,
             arrive_s: 3600,
             stale_max_s: 60,
@@ -391,7 +399,8 @@ impl Config {
         if let Some(folder) = &self.enforcement.file_mount_path {
             let inside = |path: &Path| path::absolute(path).ok().zip(path::absolute(folder).ok());
             let inside = |path: &Path| inside(path).is_none_or(|(path, folder)| path.starts_with(folder));
-            if inside(&self.data) || inside(&self.key_file()) {
+            if inside(&self.data) || inside(&self.key_file()) || self.cluster.secret_file.as_deref().is_some_and(inside)
+            {
                 return wrong(format!(
                     "enforcement.file_mount_path = \"{}\" has the server's own data or key below it: give it a folder for secrets \
                      alone",
@@ -410,6 +419,7 @@ impl Config {
         {
             return wrong(format!("cluster.advertise = \"{address}\" must be host:port"));
         }
+        self.cluster.check_peers().map_err(ConfigError::Value)?;
         if let Some(name) = &self.cluster.node_name
             && !is_node_name(name)
         {
@@ -427,6 +437,24 @@ impl Config {
     /// The key file of the key-file seal.
     pub fn key_file(&self) -> PathBuf {
         self.seal.key_file.clone().unwrap_or_else(|| self.data.join("seal").join("key"))
+    }
+}
+
+impl Cluster {
+    fn check_peers(&self) -> Result<(), String> {
+        if self.peers.len() > MEMBERS_MAX {
+            return Err(format!("cluster.peers can list at most {MEMBERS_MAX} nodes"));
+        }
+        for (place, peer) in self.peers.iter().enumerate() {
+            if !is_host_and_port(peer) || self.peers[..place].contains(peer) {
+                return Err(format!("cluster.peers has \"{peer}\": list each node once, as host:port"));
+            }
+        }
+        match (self.peers.is_empty(), &self.secret_file) {
+            (false, None) => Err("cluster.peers needs cluster.secret_file, by which the nodes know each other".into()),
+            (true, Some(_)) => Err("cluster.secret_file needs cluster.peers, the list of all nodes".into()),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -549,6 +577,10 @@ mod tests {
             ("[cluster]\nadvertise = \"node1\"", "host:port"),
             ("[cluster]\nadvertise = \"::1:8201\"", "host:port"),
             ("[cluster]\nnode_name = \"a b\"", "node_name"),
+            ("[cluster]\npeers = [\"a:1\"]", "needs cluster.secret_file"),
+            ("[cluster]\nsecret_file = \"s\"", "needs cluster.peers"),
+            ("[cluster]\nsecret_file = \"s\"\npeers = [\"a\"]", "line 3: cluster.peers"),
+            ("[cluster]\nsecret_file = \"s\"\npeers = [\"a:1\", \"a:1\"]", "each node once"),
             ("[audit]\nstream = \"\"", "audit.stream"),
             ("[backup]\nkeep = 3", "backup.destination is missing"),
             ("[backup]\ndestination = \"gs://bucket\"", "s3://bucket/prefix"),

@@ -104,19 +104,9 @@ impl Identity {
     }
 
     fn decode(path: &Path, bytes: &[u8]) -> Result<Self, IdentityError> {
-        let damaged = |why: String| IdentityError::Damaged { path: path.to_owned(), why };
-        let file: File = serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
-        if file.format != 1 {
-            return Err(damaged(format!(
-                "format {} is from a newer version of keyward; upgrade to use it",
-                file.format
-            )));
-        }
-        let node = Id::from_uuid(&file.node).ok_or_else(|| damaged("`node` is not an id".into()))?;
-        let seed = STANDARD.decode(&file.audit_key).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
-        let seed = Secret::new(seed.ok_or_else(|| damaged("`audit_key` is not a key".into()))?);
-        let audit_key = AuditKey::from_seed(&seed).map_err(|_| damaged("`audit_key` is not a key".into()))?;
-        Ok(Self { node, incarnation: file.incarnation, audit_key })
+        let (Drafted { node, seed }, incarnation) = Drafted::decode(path, bytes)?;
+        let damaged = |_| IdentityError::Damaged { path: path.to_owned(), why: "`audit_key` is not a key".into() };
+        Ok(Self { node, incarnation, audit_key: AuditKey::from_seed(&seed).map_err(damaged)? })
     }
 }
 
@@ -131,6 +121,32 @@ impl Drafted {
     /// One that was drawn before, and asked with.
     pub fn resume(node: Id, seed: Secret<[u8; 32]>) -> Self {
         Self { node, seed }
+    }
+
+    /// The one that a data folder has already.
+    ///
+    /// # Errors
+    /// [`IdentityError`].
+    pub fn of_folder(folder: &Path) -> Result<Self, IdentityError> {
+        let path = folder.join(FILE);
+        let bytes = fs::read(&path).map_err(|source| IdentityError::File { path: path.clone(), source })?;
+        Self::decode(&path, &bytes).map(|(drafted, _)| drafted)
+    }
+
+    /// With its incarnation.
+    fn decode(path: &Path, bytes: &[u8]) -> Result<(Self, u64), IdentityError> {
+        let damaged = |why: String| IdentityError::Damaged { path: path.to_owned(), why };
+        let file: File = serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
+        if file.format != 1 {
+            return Err(damaged(format!(
+                "format {} is from a newer version of keyward; upgrade to use it",
+                file.format
+            )));
+        }
+        let node = Id::from_uuid(&file.node).ok_or_else(|| damaged("`node` is not an id".into()))?;
+        let seed = STANDARD.decode(&file.audit_key).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
+        let seed = Secret::new(seed.ok_or_else(|| damaged("`audit_key` is not a key".into()))?);
+        Ok((Self { node, seed }, file.incarnation))
     }
 
     /// What its audit key is made of.

@@ -210,6 +210,14 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
     Ok(true)
 }
 
+/// Has the local CA in `folder` issue the server's certificate anew at the next start.
+///
+/// # Errors
+/// The folder cannot be written.
+pub(crate) fn forget_issued(folder: &Path) -> io::Result<()> {
+    files::write_private(&folder.join(LEAF_FACTS), b"")
+}
+
 /// One line with the second of the issue, then a name on a line.
 fn facts(names: &[String], now_s: i64) -> String {
     format!("{now_s}\n{}", names.join("\n"))

@@ -96,6 +96,11 @@ impl Network {
         (0..self.nodes).filter(|other| *other != node).for_each(|other| self.cut(node, other));
     }
 
+    /// Takes a node off the bridge for good: nothing reaches it or comes from it, as with a machine that has lost power.
+    pub fn unplug(&self, node: usize) {
+        run("ip", &["link", "set", &format!("{}v{node}", self.name), "nomaster"], "").unwrap();
+    }
+
     /// Joins everything again. Comes back with how many packets the cuts swallowed: none, and nothing was tried.
     pub fn heal(&self) -> u64 {
         let mut swallowed = 0;

@@ -8,6 +8,7 @@ pub(crate) mod vault;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -19,9 +20,10 @@ use keyward_server::boot::{self, Dev, Running};
 use keyward_server::clock::{OsEntropy, SystemClock};
 use keyward_server::config::{self, Config, Durability, SealKind, Tls};
 use keyward_server::core::audit_stream::STDOUT;
+use keyward_server::peers::discovery::Discovery;
 use keyward_server::peers::guest;
 use keyward_server::{build, files, telemetry};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use zeroize::Zeroizing;
 
 use self::dev_secrets::DevSecrets;
@@ -61,6 +63,12 @@ pub(crate) struct Arguments {
     /// Where to listen for other nodes of the cluster [default: as --listen, with the next port]
     #[arg(long, value_name = "HOST:PORT", value_parser = config::address, conflicts_with = "dev")]
     node_listen: Option<SocketAddr>,
+    /// Where other nodes reach this one; with cluster.peers, its entry there [default: where it listens for them]
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "dev")]
+    advertise: Option<String>,
+    /// Where clients reach this node [default: where it listens]
+    #[arg(long, value_name = "URL", conflicts_with = "dev")]
+    api_address: Option<String>,
     /// For development: in memory, plain HTTP on loopback, initialised and unsealed, `secret/` a KV v2 mount
     #[arg(long)]
     dev: bool,
@@ -257,6 +265,8 @@ fn settle(arguments: Arguments) -> Result<Config, CliError> {
     if arguments.node_listen.is_some() {
         config.cluster.listen = arguments.node_listen;
     }
+    config.cluster.advertise = arguments.advertise.or(config.cluster.advertise);
+    config.cluster.api_address = arguments.api_address.or(config.cluster.api_address);
     match arguments.seal.as_deref() {
         Some("shamir") => config.seal.kind = SealKind::Shamir,
         Some("passphrase") => config.seal.kind = SealKind::Passphrase,
@@ -287,6 +297,9 @@ fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
     }
     Ok(())
 }
+
+/// Time in which a signal is noticed that came while the node stopped.
+const SIGNAL_LOOK: Duration = Duration::from_millis(10);
 
 const DEV_FOLDER: &str = "keyward-dev-";
 
@@ -321,26 +334,43 @@ fn until_stopped(running: Running, greet: impl FnOnce(&Running)) -> Result<(), C
         .enable_all()
         .build()
         .map_err(|error| CliError::Server(error.to_string()))?;
-    runtime.block_on(signals(&running, greet)).map_err(|error| CliError::Server(error.to_string()))?;
-    if running.stop() {
-        Ok(())
-    } else {
-        Err(CliError::Server("the node stopped because of a failure; the log above says which".into()))
+    let failed = |error: io::Error| CliError::Server(error.to_string());
+    let _context = runtime.enter();
+    let mut stops =
+        [signal(SignalKind::terminate()).map_err(failed)?, signal(SignalKind::interrupt()).map_err(failed)?];
+    let joined = runtime.block_on(signals(&running, &mut stops, greet)).map_err(failed)?;
+    if !running.stop() {
+        return Err(CliError::Server("the node stopped because of a failure; the log above says which".into()));
+    }
+    if !joined || runtime.block_on(tokio::time::timeout(SIGNAL_LOOK, any(&mut stops))).is_ok() {
+        return Ok(());
+    }
+    // The same process, so that whoever supervises it sees no failure.
+    let mut words = std::env::args_os();
+    let mut again = std::process::Command::new(std::env::current_exe().map_err(failed)?);
+    let error = again.arg0(words.next().unwrap_or_default()).args(words).exec();
+    Err(CliError::Server(format!("this node joined its peers, and has to be started again: {error}")))
+}
+
+async fn any([terminate, interrupt]: &mut [Signal; 2]) {
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
     }
 }
 
-/// Comes back when the server should stop: a signal, or a failure of the node.
-async fn signals(running: &Running, greet: impl FnOnce(&Running)) -> io::Result<()> {
-    let (mut terminate, mut interrupt, mut hangup) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?);
+/// Comes back when the server should stop: at a signal, at a failure of the node, or, with `true`, when it has joined its peers.
+async fn signals(running: &Running, stops: &mut [Signal; 2], greet: impl FnOnce(&Running)) -> io::Result<bool> {
+    let mut hangup = signal(SignalKind::hangup())?;
     let mut failure = running.failure();
+    let mut joined = running.app.cluster.discovery().map(Discovery::joined);
     greet(running);
     systemd::notify_ready();
     loop {
         tokio::select! {
-            _ = terminate.recv() => return Ok(()),
-            _ = interrupt.recv() => return Ok(()),
-            _ = failure.wait_for(|failed| *failed) => return Ok(()),
+            () = any(stops) => return Ok(false),
+            _ = failure.wait_for(|failed| *failed) => return Ok(false),
+            Some(()) = async { joined.as_mut()?.wait_for(|joined| *joined).await.ok().map(drop) } => return Ok(true),
             _ = hangup.recv() => running.reload(),
         }
     }
@@ -375,6 +405,9 @@ fn greet(running: &Running) {
     }
     text += &match (app.is_initialised(), app.barrier.is_sealed()) {
         (false, _) if app.cluster.trust().is_some() => "Waiting for the state of the cluster.\n".to_owned(),
+        (false, _) if app.cluster.discovery().is_some_and(Discovery::waits) => {
+            "Empty, and waiting for the nodes of cluster.peers; `keyward status` says for what.\n".to_owned()
+        }
         (false, _) => first_steps(&here, app.config.seal.kind),
         (true, true) => "\nSealed. Unseal with: keyward operator unseal\n".to_owned(),
         (true, false) => "Unsealed and ready.\n".to_owned(),

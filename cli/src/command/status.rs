@@ -62,6 +62,8 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     row("Seal Type", &status["type"]);
     row("Initialized", &status["initialized"]);
     row("Sealed", &status["sealed"]);
+    row("Sealed Since", &status["keyward_sealed_since"]);
+    row("Waiting", &status["keyward_waiting"]);
     row("Total Shares", &status["n"]);
     row("Threshold", &status["t"]);
     let progress = status["progress"].as_u64().unwrap_or_default();

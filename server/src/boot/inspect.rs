@@ -27,6 +27,15 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
             key_file::read(&path).map_err(BootError::from).map(|_| files::open_to_others(&path).into_iter().collect()),
         )?);
     }
+    if let Some(path) = &config.cluster.secret_file {
+        match key_file::read(path) {
+            Ok(Some(_)) => told.extend(files::open_to_others(path)),
+            _ => told.push(format!(
+                "{}: `cluster.secret_file` is missing, not 32 bytes in base64, or you may not read it: no start without it",
+                path.display()
+            )),
+        }
+    }
     let folder = config.audit.stream.as_deref().and_then(Path::parent).filter(|folder| !folder.as_os_str().is_empty());
     if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
         told.push(format!(

@@ -1,9 +1,13 @@
-//! What nodes do for each other while they serve: let a new one in, renew certificates, exchange the authority, unseal one
+//! What nodes do for each other while they serve: agree on who is initialised, invite a new one and let it in, renew certificates, exchange the authority, unseal one
 //! that starts, and keep the heads of each other's audit streams.
+
+pub mod founding;
 
 pub mod heads;
 
 pub mod host;
+
+pub mod invitation;
 
 pub mod key_files;
 

@@ -52,6 +52,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("cluster.listen", ADDRESS),
     ("cluster.advertise", "a host and port, like \"node1.example:8201\""),
     ("cluster.api_address", "a URL, like \"https://node1.example:8200\""),
+    ("cluster.peers", "a list of hosts and ports, like [\"node1.example:8201\", \"node2.example:8201\"]"),
+    ("cluster.secret_file", "a file, like \"/etc/keyward/cluster.key\""),
     ("cluster.settle_s", "a number of seconds, like 10"),
     ("cluster.arrive_s", "a number of seconds, like 3600"),
     ("cluster.stale_max_s", "a number of seconds, like 60"),
@@ -203,7 +205,7 @@ mod tests {
         config.backup.destination = "/b".to_owned().try_into().ok();
         (config.backup.s3_endpoint, config.backup.s3_region) = (Some("e".into()), Some("r".into()));
         (config.backup.s3_credentials_file, config.backup.s3_ca_file) = (Some("c".into()), Some("c".into()));
-        config.cluster.node_name = Some("n".into());
+        (config.cluster.node_name, config.cluster.secret_file) = (Some("n".into()), Some("s".into()));
         config.cluster.listen = Some(config.listen.address);
         (config.cluster.advertise, config.cluster.api_address) = (Some("a".into()), Some("a".into()));
         let text = toml::to_string(&config).unwrap();

@@ -24,6 +24,7 @@ pub mod works;
 use std::time::Duration;
 
 use crate::cluster::unseal::asker;
+use crate::cluster::{founding, invitation};
 use crate::core::credentials;
 use crate::core::grants;
 use crate::core::job::{Job, On, repeat};
@@ -41,6 +42,8 @@ const PIECES_PER_TURN: usize = 64;
 /// All jobs.
 pub const JOBS: &[Job] = &[
     Job { name: "members", run: |worker, stop| Box::pin(members::run(worker, stop)) },
+    Job { name: "founding", run: |worker, stop| Box::pin(founding::run(worker, stop)) },
+    Job { name: "invitations", run: |worker, stop| Box::pin(invitation::run(worker, stop)) },
     Job { name: "unseal", run: |worker, stop| Box::pin(asker::run(worker, stop)) },
     Job { name: "seals", run: |worker, stop| Box::pin(seals::run(worker, stop)) },
     Job { name: "audit", run: |worker, stop| Box::pin(audit::run(worker, stop)) },

@@ -15,11 +15,11 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::{authority, tls};
+use super::{authority, tls, waiting};
 use crate::build;
 use crate::config::{Config, Tls};
 use crate::files::{self, write_private};
-use crate::identity::{self, IdentityError};
+use crate::identity::{self, Drafted, IdentityError};
 use crate::peers::certificate::{self, CertificateError};
 use crate::peers::dialer::DIAL_TIMEOUT;
 use crate::peers::node::{self, ClusterError};
@@ -129,6 +129,11 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
     }
     let mut pending = match kept {
         Some(kept) => kept,
+        // Its audit goes on under the identity that it had while it waited.
+        None if waiting::is_marked(&config.data) => Pending {
+            identity: Drafted::of_folder(&config.data)?,
+            ..Pending::draw(token.cluster, SealKey::wanted(config), entropy)?
+        },
         None => Pending::draw(token.cluster, SealKey::wanted(config), entropy)?,
     };
     let seal_key = prepare(config, &mut pending, entropy).inspect_err(|_| {
@@ -218,7 +223,8 @@ fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
         Err(source) => return Err(JoinError::File { path: folder.clone(), source }),
     };
-    if entries.next().is_none() {
+    // The root of a new volume has this folder.
+    if entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
         return Ok(true);
     }
     match node::cluster_of(folder)? {
@@ -232,6 +238,7 @@ fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
         Some((cluster, _)) => refuse(format!(
             "it holds a node of another cluster ({cluster})\nchoose another folder with --data, or empty this one if nobody needs it"
         )),
+        None if waiting::is_marked(folder) => Ok(true),
         None if folder.join("identity.json").exists() => refuse(
             "it holds an installation of its own, whose secrets the cluster would not take over\n\
              choose another folder with --data, or empty this one if nobody needs it"

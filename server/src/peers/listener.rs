@@ -3,7 +3,8 @@
 //! It has a thread of its own: neither a load of requests nor strangers at the door can delay a heartbeat. That thread reads
 //! as far as the lane. For consensus it makes the handshake, too, and hands whoever is a member to the raft thread;
 //! everything else goes on to a worker of the API, where the handshake is made and the rest is read. What is not TLS, wants
-//! no lane that there is, or shows no certificate where one is due, is counted and closed.
+//! no lane that there is, or shows no certificate where one is due, is counted and closed. The short exchange of
+//! [`discovery`] stays on this thread.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use keyward_model::Entropy;
-use keyward_state::Barrier;
+use keyward_state::{Barrier, seal};
 use keyward_storage::Store;
 use rustls::server::{Accepted, Acceptor};
 use socket2::{SockRef, Socket};
@@ -24,7 +25,7 @@ use tokio::sync::oneshot;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::{StartHandshake, TlsStream};
 
-use super::rows;
+use super::{discovery, rows};
 use crate::peers::movable::Movable;
 use crate::peers::node::Cluster;
 use crate::peers::tls::{Lane, Trust};
@@ -350,9 +351,14 @@ async fn lead_in(
     joining: &Strangers,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let trust = cluster.trust().ok_or_else(|| io::Error::other("this node is not one of several"))?;
     let hello = LazyConfigAcceptor::new(Acceptor::default(), Movable::new(stream));
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, hello).await.map_err(|_| io::ErrorKind::TimedOut)??;
+    let discovers =
+        handshake.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == discovery::tls::LANE));
+    if let Some(discovery) = cluster.discovery().filter(|_| discovers) {
+        return discovery.answer(handshake, cluster.number(), membership(cluster, barrier, store)?).await;
+    }
+    let trust = cluster.trust().ok_or_else(|| io::Error::other("this node is not one of several"))?;
     let wanted = handshake.client_hello().alpn().and_then(|mut names| names.find_map(Lane::of));
     let lane = wanted.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no lane was asked for"))?;
     if lane == Lane::Raft {
@@ -379,6 +385,15 @@ async fn lead_in(
         _ => unknown,
     };
     cluster.hand_on(Knock { lane, accepted, stream, source, stranger: unknown })
+}
+
+/// Whether this node is of a cluster, and whether that has a leader that can let others in.
+fn membership(cluster: &Cluster, barrier: &Weak<Barrier>, store: &Store) -> io::Result<(bool, bool)> {
+    let barrier = barrier.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+    let installation = seal::installation(&store.reader().map_err(io::Error::other)?).map_err(io::Error::other)?;
+    let leadership = *barrier.node().leadership().borrow();
+    let is_led = leadership.leader.is_some() && !(leadership.leads && barrier.is_sealed());
+    Ok((installation.is_some() || cluster.trust().is_some(), is_led))
 }
 
 #[cfg(test)]

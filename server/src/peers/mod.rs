@@ -4,13 +4,15 @@
 //! [`certificate`] (what makes a member), [`names`] and [`tls`] (how members know each other), [`token`], [`wire`] and
 //! [`guest`] (how a node becomes one), [`unseal`] (the root key on its way between two nodes), [`node`] (this one),
 //! [`tenure`] (since when it leads), [`listener`] with `movable`, and [`dialer`] (its port, and theirs), [`recovery`] (going on
-//! when most of them are lost).
+//! when most of them are lost), [`discovery`] with `waiting` (nodes that find each other by a list and a secret).
 
 pub mod authority;
 
 pub mod certificate;
 
 pub mod dialer;
+
+pub mod discovery;
 
 pub(crate) mod document;
 
@@ -41,6 +43,8 @@ pub mod tls;
 pub mod token;
 
 pub mod unseal;
+
+pub(crate) mod waiting;
 
 pub mod wire;
 

@@ -27,6 +27,7 @@ use crate::files;
 use crate::identity::{FIRST_INCARNATION, Identity};
 use crate::peers::authority::Subject;
 use crate::peers::certificate::{self, CertificateError, Facts, Held};
+use crate::peers::discovery::Discovery;
 use crate::peers::listener::{self, Knock, Seats};
 use crate::peers::recovery::{Recovery, Restore};
 use crate::peers::tenure::Tenure;
@@ -58,6 +59,7 @@ pub struct Cluster {
     folder: PathBuf,
     wanted: SocketAddr,
     advertise: Option<String>,
+    discovery: Option<Discovery>,
     trust: ArcSwapOption<Trust>,
     bound: Mutex<Option<SocketAddr>>,
     workers: RwLock<Vec<mpsc::Sender<Knock>>>,
@@ -189,6 +191,7 @@ impl Cluster {
             folder,
             wanted,
             advertise: config.cluster.advertise.clone(),
+            discovery: None,
             trust: ArcSwapOption::new(trust),
             bound: Mutex::new(None),
             workers: RwLock::default(),
@@ -204,6 +207,14 @@ impl Cluster {
             recovery: ArcSwapOption::from_pointee(recovery),
             changing: tokio::sync::Mutex::new(()),
         })
+    }
+
+    /// The same for a node that serves: it finds the peers that its configuration lists.
+    ///
+    /// # Errors
+    /// It is not among them, or their secret cannot be read.
+    pub fn with_discovery(self, config: &Config) -> Result<Self, ClusterError> {
+        Ok(Self { discovery: Discovery::of(config)?, ..self })
     }
 
     /// The node's id.
@@ -265,6 +276,11 @@ impl Cluster {
     pub fn subject(&self, cluster: Id) -> Subject {
         let Me { node, number } = self.subject;
         Subject { cluster, node, number, incarnation: self.incarnation() }
+    }
+
+    /// The nodes that its configuration lists, if it does.
+    pub fn discovery(&self) -> Option<&Discovery> {
+        self.discovery.as_ref()
     }
 
     /// What it shows and whom it believes; `None` as long as it is alone.

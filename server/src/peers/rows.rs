@@ -11,6 +11,8 @@ use keyward_storage::Reader;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use crate::config::MEMBERS_MAX;
+
 /// The row of the node authority.
 const AUTHORITY: &[u8] = b"cluster/ca";
 /// Rows of members: the prefix, then the node's number in 16 hex digits.
@@ -20,8 +22,6 @@ const GONE: &str = "cluster/gone/";
 /// Rows of join tokens: the prefix, then the token's id in hex.
 const JOIN: &str = "cluster/join/";
 
-/// Members that a cluster can have: a majority of more costs more than it gives.
-pub const MEMBERS_MAX: usize = 9;
 /// Rows of members that there can be: each of them may be about to be replaced.
 const ROWS_MAX: usize = 2 * MEMBERS_MAX;
 /// Join tokens that can wait at once.

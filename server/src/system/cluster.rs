@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use super::{CHANGES, init};
 use crate::build;
-use crate::cluster::renewal;
 use crate::cluster::rotation::{self, Phase};
+use crate::cluster::{invitation, renewal};
 use crate::config::{is_loopback, is_node_name};
 use crate::core::app::Worker;
 use crate::core::context::Context;
@@ -25,9 +25,9 @@ use crate::core::endpoint::{Act, Endpoint, Guard, Runs, Told};
 use crate::core::refusal::Refusal;
 use crate::identity::raft_id;
 use crate::jobs::members::keeps_up;
-use crate::peers::authority::{Authority, fingerprint};
-use crate::peers::rows::{self, NodeRow, TOKENS_MAX, TokenRow};
-use crate::peers::token::{JoinToken, TTL_S_MAX};
+use crate::peers::authority::Authority;
+use crate::peers::rows::{self, NodeRow};
+use crate::peers::token::TTL_S_MAX;
 
 /// Whoever was not heard for so long does not count for a majority.
 const SILENT_MS: u64 = 2000;
@@ -125,33 +125,15 @@ async fn join_token(context: &Context<'_>) -> Result<Answer, Refusal> {
         return Err(Refusal::malformed("`name` must be 1 to 64 of letters, digits, `.`, `-` and `_`"));
     }
     let worker = context.worker;
-    let app = &worker.app;
     // A node that was alone has a row from here on, and may be the one that is to be replaced.
     renewal::found(worker).await?;
     let replaces = match context.params.string("replace")?.filter(|node| !node.is_empty()) {
         None => None,
         Some(node) => Some(to_replace(context, &node)?),
     };
-    let keys = context.keys()?;
-    let installation = seal::installation(context.reader())?.ok_or(Refusal::Sealed)?;
-    let trust = app.cluster.trust().ok_or_else(|| Refusal::internal("a cluster without a certificate"))?;
-    let mut addresses = vec![app.cluster.address()?];
-    addresses.extend(rows::nodes(context.reader())?.into_iter().map(|(_, row)| row.node_address));
-    addresses = unique(addresses);
-    let (entropy, expires) = (app.barrier.entropy(), app.barrier.judged_at().plus_seconds(ttl_s));
-    let token =
-        JoinToken::draw(installation.cluster, fingerprint(&trust.issuer()), addresses.clone(), expires, name, entropy);
-    let row = TokenRow { replaces, ..token.to_row(keys.domain(), &keys.root, entropy) };
-    context
-        .write(|draft| {
-            if rows::draft_tokens(draft)? >= TOKENS_MAX {
-                return Err(Refusal::malformed(format!(
-                    "{TOKENS_MAX} join tokens wait already; they end by themselves"
-                )));
-            }
-            Ok(rows::put_token(draft, token.id, &row)?)
-        })
-        .await?;
+    let (token, row) = invitation::draw(worker, ttl_s, name, replaces)?;
+    context.write(|draft| invitation::put(draft, &token, &row)).await?;
+    let (addresses, expires) = (&token.addresses, token.expires);
     let text = token.text().map_err(|error| Refusal::internal(error.to_string()))?;
     let mut answer = Answer::data(&json!({
         "join_token": text.expose(),
@@ -201,16 +183,6 @@ async fn rotate_authority(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.write(|draft| rotation::announce(draft, next.clone())).await?;
     context.worker.app.cluster.nudge();
     Ok(Answer::no_content())
-}
-
-fn unique(addresses: Vec<String>) -> Vec<String> {
-    let mut out: Vec<String> = Vec::with_capacity(addresses.len());
-    for address in addresses {
-        if !out.contains(&address) {
-            out.push(address);
-        }
-    }
-    out
 }
 
 /// The members, as the leader sees them, or while nobody leads as this node does.

@@ -9,6 +9,7 @@ use keyward_wire::answer::Answer;
 use serde_json::json;
 
 use super::{CHANGES, READS, seal_keys, status};
+use crate::cluster::founding;
 use crate::cluster::unseal::asker;
 use crate::config::SealKind;
 use crate::core::app::Worker;
@@ -80,7 +81,9 @@ async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
             NewSeal::Passphrase(passphrase)
         }
     };
-    let done = boot::initialise(context.worker, context.request.id, new_seal, recovery()?, None).await?;
+    let recovery = recovery()?;
+    founding::claim(&context.worker.app).await?;
+    let done = boot::initialise(context.worker, context.request.id, new_seal, recovery, None).await?;
     let mut body = json!({});
     seal_keys::disclose(&mut body, "keys", &done.keys);
     body["root_token"] = done.root_token.expose().as_str().into();

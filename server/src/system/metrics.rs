@@ -128,6 +128,13 @@ impl Page {
         let build = vec![("version", build::VERSION), ("api_version", build::API_VERSION)];
         self.0.register("build", "The version that runs", Info::new(build));
         self.level("sealed", "Whether the node is sealed", u64::from(app.barrier.is_sealed()));
+        let since = ConstGauge::new(app.barrier.sealed_since().map_or(0, |since| since.seconds()));
+        self.0.register_with_unit(
+            "sealed_since",
+            "Since when the node is sealed; 0 if it is not",
+            Unit::Seconds,
+            since,
+        );
         self.level("leads", "Whether this node leads", u64::from(status.leader == Some(status.node_id)));
         self.level("leader_known", "Whether this node knows who leads", u64::from(status.leader.is_some()));
         self.level("term", "The term of Raft that the node is in", status.term);

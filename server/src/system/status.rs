@@ -15,6 +15,7 @@ use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Guard, Runs};
 use crate::core::pause;
 use crate::core::refusal::Refusal;
+use crate::peers::discovery::Discovery;
 use crate::peers::rows::{self, NodeRow};
 
 /// The time at which a node leads that does not: Go's zero time, as clients of Vault expect it.
@@ -176,6 +177,12 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
         "keyward_version": build::VERSION,
     });
     status["keyward_seals"] = json!(seals.names());
+    if let Some(since) = worker.app.barrier.sealed_since() {
+        status["keyward_sealed_since"] = json!(since.rfc3339());
+    }
+    if let Some(report) = worker.app.cluster.discovery().and_then(Discovery::report) {
+        status["keyward_waiting"] = json!(report);
+    }
     if recovers {
         status["recovery_seal_type"] = json!("shamir");
     }

@@ -7,6 +7,7 @@
 //! overlay is dropped and the decision made anew.
 
 use std::cell::OnceCell;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_crypto::Keyring;
@@ -32,6 +33,8 @@ pub struct Barrier {
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     keys: Arc<KeySlot>,
+    /// The second at which the keys last went, or the barrier was made.
+    sealed_s: AtomicI64,
     pipeline: Mutex<Pipeline>,
     pub(crate) drained: Notify,
     generations: Arc<Generations>,
@@ -53,7 +56,8 @@ impl Barrier {
         generations: Arc<Generations>,
         keys: Arc<KeySlot>,
     ) -> Self {
-        Self { node, clock, entropy, keys, pipeline: Mutex::default(), drained: Notify::new(), generations }
+        let sealed_s = AtomicI64::new(clock.now().seconds());
+        Self { node, clock, entropy, keys, sealed_s, pipeline: Mutex::default(), drained: Notify::new(), generations }
     }
 
     /// The node below.
@@ -89,6 +93,11 @@ impl Barrier {
         self.keys.is_empty()
     }
 
+    /// Since when they are absent, to the second: since the start, or since they were taken away.
+    pub fn sealed_since(&self) -> Option<Timestamp> {
+        self.is_sealed().then(|| Timestamp(0).plus_seconds(self.sealed_s.load(Ordering::Acquire)))
+    }
+
     /// Puts the keys in place: the node can open and seal from now on. Should the keyring have been rotated since they were
     /// opened, the one that stands in `store` takes their place.
     ///
@@ -114,6 +123,9 @@ impl Barrier {
 
     /// Takes the keys away. Requests under way finish with the copy they hold, which is wiped with the last of them.
     pub fn seal(&self) {
+        if !self.is_sealed() {
+            self.sealed_s.store(self.now().seconds(), Ordering::Release);
+        }
         self.keys.clear();
         self.generations.all();
     }

@@ -1,5 +1,7 @@
 """Log-ins of service accounts, against a real API server with etcd."""
 
+import pathlib
+import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,6 +13,7 @@ from harness import file, http_call, port, private_pem, program, public_pem, wai
 
 PORT, KEY, ISSUER = port(), rsa.generate_private_key(65537, 2048), "https://cluster.invalid"
 HOST = f"https://127.0.0.1:{PORT}"
+REPOSITORY = pathlib.Path(__file__).resolve().parents[3]
 
 
 def api(verb, path, **body):
@@ -23,6 +26,26 @@ def account(name="web", namespace="shop", audiences=("keyward",)):
     accounts = f"/api/v1/namespaces/{namespace}/serviceaccounts"
     api("POST", accounts, metadata={"name": name})
     return api("POST", f"{accounts}/{name}/token", spec={"audiences": audiences}).json()["status"]["token"]
+
+
+def examples(page, language):
+    return re.findall(f"^```{language}\n(.*?)^```", (REPOSITORY / "docs" / page).read_text(), re.S | re.M)
+
+
+def create(text):
+    """Creates the objects of a YAML text whose kinds are built in. Any unknown field or warning fails."""
+    for document in text.split("\n---\n"):
+        version, kind = (re.search(f"^{name}: (.*)", document, re.M)[1] for name in ("apiVersion", "kind"))
+        base = f"/apis/{version}" if "/" in version else f"/api/{version}"
+        if "external-secrets.io" in version or "x-k8s.io" in version:
+            continue
+        resource = next(found for found in api("GET", base).json()["resources"] if found["kind"] == kind)
+        if resource["namespaced"]:
+            base += "/namespaces/" + re.search(r"namespace: (\w+)", document)[1]
+        headers = {"Authorization": "Bearer admin", "Content-Type": "application/yaml"}
+        url = f"{HOST}{base}/{resource['name']}?fieldValidation=Strict"
+        answer = http_call("POST", url, data=document, headers=headers)
+        assert answer.status_code == 201 and "Warning" not in answer.headers, (answer.text, answer.headers)
 
 
 def changed(token, key=KEY, **changes):
@@ -111,6 +134,34 @@ class Kubernetes(Case):
     def test_external_secrets(self):
         self.node.write(f"{self.at}/role/web", token_policies="external-secrets")
         reconcile(self, self.token(self.node.call("PUT", f"{self.at}/login", {"role": "web", "jwt": account()})))
+
+    def test_the_manifest_is_accepted_and_its_account_reviews_tokens(self):
+        create((REPOSITORY / "deploy/kubernetes/keyward.yaml").read_text())
+        self.configure(token_reviewer_jwt=account("keyward", "keyward", audiences=()))
+        self.node.write(f"{self.at}/role/web", bound_service_account_namespace_selector='{"matchLabels":{"team":"a"}}')
+        token = account(namespace="a")
+        wait_for(lambda: self.login(token))
+        account()
+        for page in ("operate/kubernetes.md", "guides/kubernetes-workloads.md"):
+            create("\n---\n".join(examples(page, "yaml")))
+
+    def test_the_sidecar_of_the_guide(self):
+        self.node.write("secret/data/shop/db", data={"password": "s3cr3t"})
+        self.node.write("sys/policies/acl/shop", policy='path "secret/data/shop/*" { capabilities = ["read"] }')
+        self.node.write(f"{self.at}/role/web", token_policies="shop")
+        for number, agent in enumerate((KEYWARD, program("vault", "KEYWARD_VAULT"))):
+            (config,), rendered = examples("guides/kubernetes-workloads.md", "hcl"), FOLDER / f"password{number}"
+            for there, here in {
+                "https://keyward.keyward.svc:8200": self.node.url,
+                "/var/run/keyward/ca.pem": CA.files[0],
+                "/var/run/keyward/token": file(account()),
+                "/secrets/db-password": str(rendered),
+                '"kubernetes" {': f'"kubernetes" {{ mount_path = "{self.at}"',
+            }.items():
+                self.assertIn(there, config)
+                config = config.replace(there, here)
+            self.node.run(agent, "agent", f"-config={file(config)}", "-exit-after-auth")
+            self.assertEqual((rendered.read_text(), rendered.stat().st_mode & 0o777), ("s3cr3t", 0o440))
 
     def test_local_validation(self):
         token = account()

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::staging::Staging;
 use crate::backup::{Manifest, Summary, Unpacked};
+use crate::cluster::founding;
 use crate::core::app::{App, Worker};
 use crate::core::context::Context;
 use crate::core::refusal::Refusal;
@@ -213,6 +214,9 @@ async fn install(
     keys: Option<OpenedKeys>,
 ) -> Result<Id, Refusal> {
     let app = &context.worker.app;
+    if target == Target::Uninitialised {
+        founding::claim(app).await?;
+    }
     // No init, unseal, rotation or first join token comes in between.
     let _turns = (app.rotating.lock().await, app.cluster.changing.lock().await);
     demand_target(context.worker, target)?;

@@ -1,0 +1,211 @@
+# Three Keyward nodes that become one cluster. docs/operate/kubernetes.md has the steps.
+# Set the image below, and create the Secret `keyward-keys`: the pods wait for it.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: keyward
+  labels:
+    pod-security.kubernetes.io/enforce: restricted
+    pod-security.kubernetes.io/warn: restricted
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: keyward, namespace: keyward}
+---
+# For log-ins of service accounts: Keyward asks the API server about their tokens.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: keyward-token-review}
+rules:
+  - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+  # For roles that select namespaces by label.
+  - {apiGroups: [""], resources: [namespaces], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: keyward-token-review}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keyward-token-review}
+subjects:
+  - {kind: ServiceAccount, name: keyward, namespace: keyward}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: keyward, namespace: keyward}
+data:
+  keyward.toml: |
+    # Below the root of the volume, which belongs to root and may hold lost+found.
+    data = "/var/lib/keyward/data"
+
+    [listen]
+    address = "0.0.0.0:8200"
+    names = [
+      "keyward.keyward",
+      "keyward.keyward.svc",
+      "keyward.keyward.svc.cluster.local",
+      "keyward-0.keyward-peers.keyward.svc",
+      "keyward-1.keyward-peers.keyward.svc",
+      "keyward-2.keyward-peers.keyward.svc",
+    ]
+    # A sealed node cannot check a token, and has to be able to say that it is sealed.
+    open_metrics = true
+
+    [seal]
+    key_file = "/run/secrets/keyward/seal.key"
+
+    [cluster]
+    secret_file = "/run/secrets/keyward/cluster.key"
+    peers = [
+      "keyward-0.keyward-peers.keyward.svc:8201",
+      "keyward-1.keyward-peers.keyward.svc:8201",
+      "keyward-2.keyward-peers.keyward.svc:8201",
+    ]
+    # Kubernetes counts a ready pod as available, so it should vote soon.
+    settle_s = 3
+---
+# For clients: the pods that are unsealed and have a leader.
+apiVersion: v1
+kind: Service
+metadata:
+  name: keyward
+  namespace: keyward
+  labels: {app.kubernetes.io/name: keyward}
+spec:
+  selector: {app.kubernetes.io/name: keyward}
+  ports:
+    - {name: https, port: 8200, targetPort: api}
+---
+# A name for each pod, also while it is empty or sealed: for the other nodes, for `unseal`, and for Prometheus.
+apiVersion: v1
+kind: Service
+metadata:
+  name: keyward-peers
+  namespace: keyward
+  labels: {app.kubernetes.io/name: keyward}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: keyward}
+  ports:
+    - {name: https, port: 8200, targetPort: api}
+    - {name: tcp-node, port: 8201, targetPort: node}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: keyward, namespace: keyward}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: keyward}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 8200}]
+    - ports: [{port: 8201}]
+      from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: keyward}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: keyward, namespace: keyward}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: keyward}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: keyward, namespace: keyward}
+spec:
+  serviceName: keyward-peers
+  replicas: 3
+  # No pod gets ready without the others.
+  podManagementPolicy: Parallel
+  minReadySeconds: 15
+  selector:
+    matchLabels: {app.kubernetes.io/name: keyward}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: keyward}
+    spec:
+      serviceAccountName: keyward
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 8200
+        runAsGroup: 8200
+        fsGroup: 8200
+        # Otherwise each start makes the private keys in the volume writable for the group.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      # One pod on a machine, where there are enough machines.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: keyward}
+      containers:
+        - name: keyward
+          image: registry.example/keyward:0.1.0
+          command: [keyward]
+          args:
+            - server
+            - --config=/etc/keyward/keyward.toml
+            - --advertise=$(POD_NAME).keyward-peers.keyward.svc:8201
+            - --api-address=https://$(POD_NAME).keyward-peers.keyward.svc:8200
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+          ports:
+            - {name: api, containerPort: 8200}
+            - {name: node, containerPort: 8201}
+          resources:
+            requests: {cpu: 250m, memory: 512Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          # A start reads all data once.
+          startupProbe:
+            httpGet: {scheme: HTTPS, port: api, path: "/v1/sys/health?standbyok=true&sealedcode=200&uninitcode=200"}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 300
+          # A restart helps no node that is empty, sealed or without a leader.
+          livenessProbe:
+            httpGet: {scheme: HTTPS, port: api, path: "/v1/sys/health?standbyok=true&sealedcode=200&uninitcode=200"}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {scheme: HTTPS, port: api, path: "/v1/sys/health?standbyok=true"}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # Time for the Service to stop sending new connections.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/keyward}
+            - {name: config, mountPath: /etc/keyward, readOnly: true}
+            - {name: keys, mountPath: /run/secrets/keyward, readOnly: true}
+            - {name: home, mountPath: /home/keyward}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: config
+          configMap: {name: keyward}
+        - name: keys
+          secret: {secretName: keyward-keys, defaultMode: 288} # 0440
+        # The token of a `keyward login` in the pod reaches no disk.
+        - name: home
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 10Gi}

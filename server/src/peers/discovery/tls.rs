@@ -1,0 +1,95 @@
+//! TLS between nodes that share the cluster's secret, members or not.
+//!
+//! The secret is the seed of a certificate authority. Each node derives it, signs a certificate for itself, and trusts that
+//! authority alone. The checks are those of ordinary mutual TLS 1.3.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
+use aws_lc_rs::signature::Ed25519KeyPair;
+use keyward_model::Secret;
+use rcgen::{CertificateParams, DnType, IsCa, Issuer, KeyPair, PKCS_ED25519};
+use rustls::client::Resumption;
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::server::WebPkiClientVerifier;
+use rustls::version::TLS13;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+
+/// The lane's name in ALPN.
+pub(crate) const LANE: &[u8] = b"keyward-discover/1";
+/// The name in every such certificate. It is no domain of anybody's.
+pub(super) const NAME: &str = "peer.keyward";
+
+/// For accepting and for dialling.
+pub(super) struct Configs {
+    pub(super) server: Arc<ServerConfig>,
+    pub(super) client: Arc<ClientConfig>,
+}
+
+impl Configs {
+    /// Those of a holder of `secret`. The certificate lasts as long as the process, whatever the clocks say.
+    pub(super) fn of(secret: &Secret<[u8; 32]>) -> Result<Self, Box<dyn Error>> {
+        let mut seed = Secret::new([0; 32]);
+        let extracted = Salt::new(HKDF_SHA256, b"").extract(secret.expose());
+        extracted.expand(&[b"keyward discovery authority 1"], HKDF_SHA256)?.fill(seed.expose_mut())?;
+        let document = Ed25519KeyPair::from_seed_unchecked(seed.expose())?.to_pkcs8v1()?;
+        let ca_key =
+            KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(document.as_ref()), &PKCS_ED25519)?;
+        let mut ca = CertificateParams::default();
+        ca.distinguished_name.push(DnType::CommonName, "Keyward discovery authority");
+        ca.is_ca = IsCa::Ca(rcgen::BasicConstraints::Constrained(0));
+        let mut roots = RootCertStore::empty();
+        roots.add(ca.self_signed(&ca_key)?.der().clone())?;
+        let roots = Arc::new(roots);
+
+        let key = KeyPair::generate()?;
+        let leaf = CertificateParams::new([NAME.to_owned()])?.signed_by(&key, &Issuer::new(ca, ca_key))?;
+        let (chain, key) = (vec![leaf.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into()));
+        let provider = Arc::new(default_provider());
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build()?;
+        let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(chain.clone(), key.clone_key())?;
+        server.alpn_protocols = vec![LANE.to_vec()];
+        server.send_tls13_tickets = 0;
+        let mut client = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain, key)?;
+        client.alpn_protocols = vec![LANE.to_vec()];
+        client.resumption = Resumption::disabled();
+        Ok(Self { server: Arc::new(server), client: Arc::new(client) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls_pki_types::ServerName;
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+    use super::*;
+
+    /// Whether the dialling side and the accepting side take each other.
+    async fn shake(client: Arc<ClientConfig>, server: &Configs) -> (bool, bool) {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let dialling = TlsConnector::from(client).connect(ServerName::try_from(NAME).unwrap(), near);
+        let (dialled, accepted) = tokio::join!(dialling, TlsAcceptor::from(Arc::clone(&server.server)).accept(far));
+        (dialled.is_ok(), accepted.is_ok())
+    }
+
+    #[tokio::test]
+    async fn both_sides_need_the_secret() {
+        let of = |byte| Configs::of(&Secret::new([byte; 32])).unwrap();
+        let (one, same, other) = (of(1), of(1), of(2));
+        assert_eq!(shake(Arc::clone(&same.client), &one).await, (true, true));
+        assert_eq!(shake(Arc::clone(&other.client), &one).await, (false, false));
+        // One that believes the server, and shows a certificate of another secret.
+        let mut believing = (*same.client).clone();
+        believing.client_auth_cert_resolver = Arc::clone(&other.client.client_auth_cert_resolver);
+        assert_eq!(shake(Arc::new(believing), &one).await, (true, false));
+    }
+}
