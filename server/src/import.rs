@@ -5,7 +5,7 @@
 
 pub mod content;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use keyward_model::Secret;
@@ -33,6 +33,8 @@ pub struct Known {
     pub source: Option<Source>,
     /// The paths of all secrets engines and log-in methods that somebody enabled here.
     pub mounts: Vec<String>,
+    /// The names of all ACL policies here.
+    pub policies: BTreeSet<String>,
 }
 
 /// `POST sys/import/<source>`.
@@ -87,6 +89,16 @@ pub struct Done {
     /// Why it was refused, or what is different here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// Whether it was refused, and an earlier snapshot brought it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
+}
+
+impl Done {
+    /// Of something that is not outdated.
+    pub fn new(outcome: Outcome, note: Option<String>) -> Self {
+        Self { outcome, note, outdated: false }
+    }
 }
 
 /// See [`Done`].

@@ -222,6 +222,44 @@ fn a_later_snapshot_brings_what_changed_there_and_leaves_what_changed_here() {
 }
 
 #[test]
+fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
+    let Some(mut vault) = Vault::start() else { return };
+    let (keyward, key) = (Server::dev(), vault.keys[0].clone());
+    let (address, mut ours, mut theirs) = (&keyward.address, keyward.client(), vault.client());
+    let policy = |path: &str| json!({ "policy": format!("path \"{path}\" {{ capabilities = [\"read\"] }}") });
+    theirs.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
+    theirs.post("old/a", &json!({ "a": 1 })).expect(204);
+    theirs.put("sys/policies/acl/app", &policy("old/a")).expect(204);
+    theirs.post("sys/auth/userpass", &json!({ "type": "userpass" })).expect(204);
+    theirs.post("auth/userpass/users/ann", &json!({ "password": PASSWORD, "token_policies": "app,admin" })).expect(204);
+    theirs.post("identity/entity", &json!({ "name": "ann", "disabled": true })).expect(200);
+    vault.stop();
+    for name in ["app", "admin"] {
+        ours.put(&format!("sys/policies/acl/{name}"), &policy("*")).expect(204);
+    }
+    ours.post("identity/entity", &json!({ "name": "ann" })).expect(200);
+
+    open(address, &ours, &vault.data(), &key, &["-overwrite=sys/"]).fails("that exist here: admin");
+    let names = ["-policy=app=app", "-policy=admin=old-admin"];
+    open(address, &ours, &vault.data(), &key, &names).fails("entity name is already in use").fails("-partial");
+    ours.get("auth/userpass/users/ann").expect(404);
+    ours.delete("identity/entity/name/ann").expect(204);
+    open(address, &ours, &vault.data(), &key, &[]).succeeds();
+    assert_eq!(ours.get("auth/userpass/users/ann").json()["data"]["token_policies"], json!(["app", "old-admin"]));
+
+    // A mount that was made anew at its path takes the place of the one before.
+    vault.restart();
+    vault.unseal();
+    let mut theirs = vault.client();
+    theirs.delete("sys/mounts/old").expect(204);
+    theirs.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
+    theirs.post("old/b", &json!({ "b": 1 })).expect(204);
+    vault.stop();
+    open(address, &ours, &vault.data(), &key, &[]).succeeds();
+    assert_eq!(ours.list("old").json()["data"]["keys"], json!(["b"]));
+}
+
+#[test]
 fn a_folder_is_opened_and_a_run_that_was_killed_goes_on() {
     const SECRETS: usize = 400;
     let Some(mut vault) = Vault::start() else { return };

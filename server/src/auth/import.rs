@@ -23,6 +23,7 @@ pub(super) const fn rows(
         },
         prepare,
         remove,
+        keeps_removals: false,
         tell: None,
     }
 }

@@ -38,6 +38,8 @@ pub struct Importer {
     pub prepare: for<'a> fn(At<'a>, Given<'a>) -> Result<Prepared<'a>, Refusal>,
     /// Removes what is here.
     pub remove: fn(&mut Draft<'_>, At<'_>) -> Result<(), Refusal>,
+    /// Whether the ledger remembers a removal here also when a snapshot lacks the thing: a later one may have it again.
+    pub keeps_removals: bool,
     /// Where each thing gets an audit record of its own: fills it in.
     pub tell: Option<fn(&Keys, At<'_>, Change, &mut Facts)>,
 }
@@ -162,7 +164,10 @@ pub fn state_of(value: &impl Serialize) -> Result<SecretBytes, Refusal> {
 pub fn mount_of(draft: &mut Draft<'_>, at: At<'_>, uuid: &str) -> Result<Option<Mount>, Refusal> {
     let id = match uuid {
         TOKEN_STORE => at.worker.tables()?.mounts.get("auth/token/").map(|mount| mount.id),
-        _ => ledger::mount(draft, at.source, uuid)?,
+        _ => ledger::Fact::Mount(uuid)
+            .get(draft, at.source)?
+            .and_then(|id| id.expose().as_slice().try_into().ok())
+            .map(Id),
     };
     let Some(id) = id else { return Ok(None) };
     let mount = draft.get(Table::Mounts, &mounts::key_of(id))?.map(|row| mounts::decode(row.body.expose()));

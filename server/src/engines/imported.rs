@@ -26,6 +26,7 @@ pub(super) const KV1: Importer = Importer {
     },
     prepare,
     remove,
+    keeps_removals: false,
     tell: Some(tell),
 };
 

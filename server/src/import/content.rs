@@ -13,7 +13,7 @@
 //! | in a KV 2 mount | [`Secret`] |
 //! | in a KV 1 mount | the value, as JSON text in a string |
 //! | `secret-id/<role>/<accessor>` in an AppRole mount | [`SecretId`] |
-//! | `crls/<name>` in a certificate mount | `{"serials": […]}`, in decimal |
+//! | `crls/<name>` in a certificate mount | its serial numbers in decimal, with blanks between |
 //! | `auth/token/roles/<name>`, and other paths of log-in methods | the parameters of a write to that path |
 //!
 //! An AppRole role has one parameter more, [`ROLE_KEY`].

@@ -50,7 +50,7 @@ const WRITE: Endpoint = Endpoint { told: Told::config("import"), ..Endpoint::WRI
 fn read(context: &Context<'_>, source: &str) -> Result<Answer, Refusal> {
     let (source, tables) = (ledger::source(context.worker, id_of(source)?)?, context.worker.tables()?);
     let mounts = tables.mounts.iter().filter(|mount| !mount.is_fixed()).map(|mount| mount.path.clone()).collect();
-    Ok(Answer::data(&json!(Known { source, mounts })))
+    Ok(Answer::data(&json!(Known { source, mounts, policies: tables.policies.keys().cloned().collect() })))
 }
 
 async fn begin(context: &Context<'_>, source: &str) -> Result<Answer, Refusal> {

@@ -77,6 +77,7 @@ pub const IMPORTER: Importer = Importer {
         Ok(Prepared { state, ..Prepared::new(move |draft| put(draft, &key, &text)) })
     },
     remove: |draft, at| Ok(draft.remove(Table::Tenants, &key(at.worker, at.name)?)?),
+    keeps_removals: false,
     tell: None,
 };
 

@@ -78,6 +78,9 @@ pub(crate) struct Open {
     /// Go on although log-ins had a second factor, which they do not have here
     #[arg(long)]
     without_mfa: bool,
+    /// Go on although policies, entities, groups or revocation lists cannot be kept here
+    #[arg(long)]
+    partial: bool,
     /// Go on although a later snapshot of this Vault was opened here: what came with that is taken back
     #[arg(long)]
     older: bool,
@@ -102,13 +105,17 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     let known = sender.known()?;
     check(&snapshot, &known, open)?;
 
-    let mut names = Names::new(&snapshot, known.source.unwrap_or_default(), open)?;
+    let mut names = Names::new(&snapshot, &known, open)?;
     let now = SystemClock.now();
     while !names.settle(&pass::clashes(&sender, &Reader::new(&snapshot, &names, open, now))?)? {}
     let reader = Reader::new(&snapshot, &names, open, now);
     let (plan, mut planned) = Plan::make(session, &sender, &reader)?;
-    names.refuse_strangers(&pass::strangers(&sender, &reader)?)?;
-    rules::compare(&reader, &known.mounts, &mut planned)?;
+    let mut strangers = pass::strangers(&sender, &reader)?;
+    if strangers.remove("default") {
+        planned.warn("sys/policies/acl/default", "it was changed here, and imported tokens get what it allows".into());
+    }
+    names.refuse_strangers(&strangers)?;
+    rules::compare(&reader, &known, &mut planned)?;
     behind::name(&reader, &mut planned)?;
 
     let is_table = session.output.format() == Format::Table && session.output.field().is_none();

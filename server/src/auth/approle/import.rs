@@ -23,6 +23,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
             Some(role) => rows::remove_role(draft, at.mount.id, &role),
             None => Ok(()),
         },
+        keeps_removals: false,
         tell: None,
     },
     Importer {
@@ -34,6 +35,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
             Some((key, secret)) => rows::remove_secret_id(draft, at.mount.id, &key, &secret),
             None => Ok(()),
         },
+        keeps_removals: false,
         tell: None,
     },
 ];

@@ -85,5 +85,6 @@ impl Revoked {
 
 /// A list that comes from a Vault, which kept only its serial numbers.
 pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
-    prepared(at, given.read::<Crl>()?, None)
+    let serials = given.read::<String>()?.split_whitespace().map(str::to_owned).collect();
+    prepared(at, Crl { serials }, None)
 }

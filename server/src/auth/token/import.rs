@@ -16,6 +16,7 @@ pub(super) const TOKEN: Importer = Importer {
     look,
     prepare,
     remove: |draft, at| find(draft, at.name)?.map_or(Ok(()), |found| token::revoke_tree(draft, &found.key)),
+    keeps_removals: true,
     tell: None,
 };
 

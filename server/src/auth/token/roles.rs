@@ -68,6 +68,7 @@ pub(super) const IMPORTER: Importer = Importer {
     },
     prepare: import,
     remove: |draft, at| Ok(draft.remove(Table::Entries, &rows(at.mount.id).key(draft.keyring(), at.name))?),
+    keeps_removals: false,
     tell: None,
 };
 

@@ -22,6 +22,7 @@ pub(super) const USER: Importer = Importer {
         let key = user::names(at.mount.id).key(draft.keyring(), at.name);
         Ok(draft.remove(Table::Entries, &key)?)
     },
+    keeps_removals: false,
     tell: None,
 };
 

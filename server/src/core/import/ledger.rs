@@ -168,6 +168,8 @@ pub enum Fact<'a> {
     TokenKey,
     /// The id here of the mount with this UUID there.
     Mount(&'a str),
+    /// That the mount with this id here is one of the source's.
+    Owns(Id),
 }
 
 impl Fact<'_> {
@@ -178,6 +180,15 @@ impl Fact<'_> {
     pub fn load(self, worker: &Worker, source: Id) -> Result<Option<SecretBytes>, Refusal> {
         let key = self.key(&*worker.app.barrier.keyring()?, source);
         Ok(worker.app.barrier.read(worker.reader(), Table::Works, &key)?.map(|row| row.body))
+    }
+
+    /// As all commands before this one leave it.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn get(self, draft: &mut Draft<'_>, source: Id) -> Result<Option<SecretBytes>, Refusal> {
+        let key = self.key(draft.keyring(), source);
+        Ok(draft.get(Table::Works, &key)?.map(|row| row.body))
     }
 
     /// Puts or removes it.
@@ -197,6 +208,7 @@ impl Fact<'_> {
             Self::Settings => "settings".to_owned(),
             Self::TokenKey => "token key".to_owned(),
             Self::Mount(uuid) => format!("mount {uuid}"),
+            Self::Owns(id) => format!("owns {}", id.to_uuid()),
         };
         keyring.names().key(keyring.names().folder(source, b"\0import source"), name.as_bytes())
     }
@@ -210,15 +222,6 @@ pub fn source(worker: &Worker, source: Id) -> Result<Option<Source>, Refusal> {
     let body = Fact::Settings.load(worker, source)?;
     body.map(|body| serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("import row", error)))
         .transpose()
-}
-
-/// The id here of a mount of the source, as all commands before this one leave it. The mount may be gone.
-///
-/// # Errors
-/// The row cannot be read.
-pub fn mount(draft: &mut Draft<'_>, source: Id, uuid: &str) -> Result<Option<Id>, Refusal> {
-    let key = Fact::Mount(uuid).key(draft.keyring(), source);
-    Ok(draft.get(Table::Works, &key)?.and_then(|row| row.body.expose().as_slice().try_into().ok()).map(Id))
 }
 
 fn folder(keyring: &Keyring, mount: Id) -> Id {

@@ -21,6 +21,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
         },
         prepare: entity,
         remove: remove_entity,
+        keeps_removals: false,
         tell: None,
     },
     Importer {
@@ -34,6 +35,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
         remove: |draft, at| {
             rows::alias(draft, id_of(at.name)?)?.map_or(Ok(()), |found| change::remove_alias(draft, &found))
         },
+        keeps_removals: false,
         tell: None,
     },
     Importer {
@@ -45,6 +47,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
         },
         prepare: group,
         remove: |draft, at| change::remove_group(draft, id_of(at.name)?),
+        keeps_removals: false,
         tell: None,
     },
     Importer {
@@ -59,6 +62,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
             })
         },
         remove: |draft, at| Ok(draft.remove(Table::Subjects, &Membership::named(at.name)?.key())?),
+        keeps_removals: false,
         tell: None,
     },
 ];

@@ -24,6 +24,7 @@ pub(super) const SECRET: Importer = Importer {
     },
     prepare,
     remove: |draft, at| SecretAt::of(at.mount, at.path, Caller::default()).remove(draft),
+    keeps_removals: false,
     tell: Some(tell),
 };
 

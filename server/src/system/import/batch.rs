@@ -91,7 +91,7 @@ impl Run<'_> {
                 self.begin(draft)?;
                 for (index, step) in steps.iter().enumerate().skip(all.len()) {
                     match step {
-                        Err(refused) => done.push(refused.clone()),
+                        Err(refused) => done.push(self.with_earlier(draft, &items[index], refused.clone())?),
                         Ok(step) if !done.is_empty() && !draft.has_room(step.bytes()) => break,
                         Ok(step) => match self.one(draft, step) {
                             Ok(one) => done.push(one),
@@ -119,6 +119,14 @@ impl Run<'_> {
             Some(mount) if !self.dry_run => mounts::demand_unchanged(draft, mount),
             _ => Ok(()),
         }
+    }
+
+    /// A thing whose change is refused stays as it came earlier, which may allow more than the source does by now.
+    fn with_earlier(&self, draft: &mut Draft<'_>, item: &Item, mut done: Done) -> Result<Done, Refusal> {
+        if item.content.is_some() && item.name.len() <= NAME_BYTES_MAX {
+            done.outdated = ledger::get(draft, &self.ledger.key(&self.keys, &item.name))?.is_some();
+        }
+        Ok(done)
     }
 
     fn read<'a>(&'a self, item: &'a Item) -> Result<Step<'a>, Refusal> {
@@ -152,12 +160,12 @@ impl Run<'_> {
         let state = prepared.and_then(|prepared| prepared.state.as_ref()).map(|state| digest(state.expose()));
         let (agree, merges) = (ours.is_some() && state == ours, prepared.is_some_and(|prepared| prepared.merges));
         let outcome = Sides { before, theirs, ours, agree, merges, overwrite: item.overwrite }.outcome();
-        let done = Done { outcome, note: prepared.and_then(|prepared| prepared.note.clone()) };
+        let done = Done::new(outcome, prepared.and_then(|prepared| prepared.note.clone()));
         let (change, changed) = match (outcome, prepared) {
             (Outcome::New | Outcome::Updated, Some(prepared)) => (Change::Put, (prepared.put)(draft)),
             (Outcome::Removed, _) => (Change::Removed, (importer.remove)(draft, at)),
             // What was here before the first snapshot is not the source's to change later, even if it says the same.
-            (Outcome::Same, _) if before.is_some() => {
+            (Outcome::Same, _) if before.is_some() && (theirs.is_some() || !importer.keeps_removals) => {
                 let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
                 return if entry == before { Ok(done) } else { ledger::put(draft, &step.key, entry).map(|()| done) };
             }
@@ -168,7 +176,10 @@ impl Run<'_> {
             changed => changed?,
         }
         let theirs = theirs.map(|theirs| if item.more { [0; 32] } else { theirs });
-        let entry = theirs.zip(look(draft)?).map(|(theirs, ours)| Entry { theirs, ours });
+        // What was merged still has what was changed here, and must not count as untouched.
+        let merged = before.filter(|before| merges && !item.overwrite && Some(before.ours) != ours);
+        let ours = look(draft)?.map(|now| merged.map_or(now, |before| before.ours));
+        let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
         ledger::put(draft, &step.key, entry)?;
         self.context.note(|facts| facts.object = Some(importer.object));
         if let Some(tell) = importer.tell {
@@ -191,9 +202,9 @@ impl Step<'_> {
 fn refused(refusal: Refusal) -> Result<Done, Refusal> {
     match refusal {
         Refusal::Malformed(why) | Refusal::MalformedList(why) | Refusal::Unnamed(why) | Refusal::AbsentBecause(why) => {
-            Ok(Done { outcome: Outcome::Refused, note: Some(why.into_owned()) })
+            Ok(Done::new(Outcome::Refused, Some(why.into_owned())))
         }
-        Refusal::Forbidden(why) => Ok(Done { outcome: Outcome::Taken, note: Some(why.into_owned()) }),
+        Refusal::Forbidden(why) => Ok(Done::new(Outcome::Taken, Some(why.into_owned()))),
         other => Err(other),
     }
 }

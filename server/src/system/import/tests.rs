@@ -196,3 +196,39 @@ fn names_of_secrets_go_with_their_mount() {
         assert_eq!(send(worker, None, json!([mount("m", "old/", "kv2")])).await, "kept");
     });
 }
+
+#[test]
+fn a_revoked_token_stays_revoked_across_a_snapshot_that_lacks_it() {
+    on_a_node(async |worker, _| {
+        assert_eq!(send(worker, None, json!([token("a", None, 0, i64::MAX)])).await, "new");
+        done(worker, "POST", "auth/token/revoke", &json!({ "token": text("a") })).await;
+        assert_eq!(send(worker, None, json!([{ "name": "auth/token/accessors/a" }])).await, "same");
+        assert_eq!(send(worker, None, json!([token("a", None, 1, i64::MAX)])).await, "conflict");
+    });
+}
+
+#[test]
+fn a_token_that_was_renewed_on_both_sides_outlives_its_end_there() {
+    on_a_node(async |worker, clock| {
+        let now = worker.app.barrier.now().0;
+        send(worker, None, json!([token("a", None, now, now + 60 * SECOND)])).await;
+        clock.advance(30);
+        done(worker, "POST", "auth/token/renew", &json!({ "token": text("a"), "increment": "1h" })).await;
+        assert_eq!(send(worker, None, json!([token("a", None, now + SECOND, now + 61 * SECOND)])).await, "updated");
+        clock.advance(60);
+        assert_eq!(send(worker, None, json!([{ "name": "auth/token/accessors/a" }])).await, "conflict");
+        assert_eq!(status(worker, &text("a")).await, 200);
+    });
+}
+
+#[test]
+fn a_change_that_is_refused_says_that_the_earlier_one_holds() {
+    on_a_node(async |worker, _| {
+        let role = |kind: &str| json!({ "name": "auth/token/roles/r", "content": { "token_type": kind } });
+        for (kind, outdated) in [("odd", Value::Null), ("service", Value::Null), ("odd", json!(true))] {
+            let batch = json!({ "dry_run": false, "items": [role(kind)] });
+            let answer = done(worker, "POST", &format!("{SOURCE}/items"), &batch).await;
+            assert_eq!(answer["data"]["items"][0]["outdated"], outdated, "{answer}");
+        }
+    });
+}

@@ -18,7 +18,8 @@ use crate::engines::{kv1, kv2};
 use crate::import::content::{self, Lifetimes};
 
 /// A mount, by its UUID at the source.
-pub const MOUNT: Importer = Importer { below: "mounts/", object: "imported mounts", look, prepare, remove, tell: None };
+pub const MOUNT: Importer =
+    Importer { below: "mounts/", object: "imported mounts", look, prepare, remove, keeps_removals: false, tell: None };
 
 /// The lifetimes of the token store. Those of the system count as none.
 pub const TOKEN_STORE: Importer = Importer {
@@ -33,6 +34,7 @@ pub const TOKEN_STORE: Importer = Importer {
         Ok(Prepared { state: Some(state_of(&wanted)?), ..Prepared::new(move |draft| tune_tokens(draft, wanted)) })
     },
     remove: |draft, _| tune_tokens(draft, Lifetimes::default()),
+    keeps_removals: false,
     tell: None,
 };
 
@@ -112,6 +114,9 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal>
             && is_empty(draft, &other)?
         {
             own = Some(Mount { kind: wanted.kind.clone(), ..other });
+        } else if in_the_way && Fact::Owns(other.id).get(draft, at.source)?.is_some() {
+            // The source has removed or moved that one, which goes first.
+            return Err(waits(format!("{} of an earlier snapshot is in its way", other.path)));
         } else if in_the_way {
             return Err(taken(format!("the path is in use here by {}", shown(&other))));
         } else if other.accessor == wanted.accessor {
@@ -129,6 +134,7 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal>
         (mount.id, mount.moves) = (own.id, own.moves);
     }
     Fact::Mount(at.name).put(draft, at.source, Some(&mount.id.0))?;
+    Fact::Owns(mount.id).put(draft, at.source, Some(b""))?;
     mounts::put(draft, &mount)
 }
 
@@ -142,6 +148,7 @@ fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
         credentials::end(draft, mount.id)?;
     }
     Fact::Mount(at.name).put(draft, at.source, None)?;
+    Fact::Owns(mount.id).put(draft, at.source, None)?;
     Ok(draft.remove(Table::Mounts, &key_of(mount.id))?)
 }
 

@@ -17,6 +17,7 @@ pub const POLICY: Importer = Importer {
     look,
     prepare,
     remove,
+    keeps_removals: false,
     tell: Some(|keys, at, _, facts| {
         facts.object = Some("policy");
         facts.resource_ref = Some(policies::reference(keys, at.name));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_server::import::Source;
+use keyward_server::import::{Known, Source};
 use keyward_snapshot::Snapshot;
 
 use super::Open;
@@ -22,6 +22,8 @@ pub(super) struct Names {
     policies: BTreeMap<String, String>,
     /// Paths of all mounts of the snapshot.
     there: Vec<String>,
+    /// Names of all policies of the server.
+    here: BTreeSet<String>,
 }
 
 /// Something of the snapshot whose place is in use here.
@@ -37,10 +39,11 @@ impl Names {
     ///
     /// # Errors
     /// A flag is malformed, or names no mount of the snapshot.
-    pub(super) fn new(snapshot: &Snapshot, before: Source, open: &Open) -> Result<Self, CliError> {
+    pub(super) fn new(snapshot: &Snapshot, known: &Known, open: &Open) -> Result<Self, CliError> {
         let methods = snapshot.auth_mounts().iter().map(|mount| format!("auth/{}", mount.path));
         let there = snapshot.mounts().iter().map(|mount| mount.path.clone()).chain(methods).collect();
-        let mut names = Self { mounts: before.mounts, policies: before.policies, there };
+        let Source { mounts, policies, .. } = known.source.clone().unwrap_or_default();
+        let mut names = Self { mounts, policies, there, here: known.policies.clone() };
         for (from, to) in pairs("-mount", &open.mount)? {
             let paths = [format!("{}/", trim(from)), format!("auth/{}/", trim(from))];
             let Some(from) = paths.iter().find(|path| names.there.contains(path)) else {
@@ -66,9 +69,19 @@ impl Names {
         moved.map(|(from, to)| (from.as_str(), to.as_str()))
     }
 
+    /// Policies that have another name here: their name there, and here.
+    pub(super) fn renamed(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.policies.iter().filter(|(there, here)| there != here)
+    }
+
     /// A path, or a pattern of a policy, as it is here.
     pub(super) fn path(&self, there: &str) -> String {
         let path = there.strip_prefix('/').unwrap_or(there);
+        for before in ["sys/policies/acl/", "sys/policy/"] {
+            if let Some(name) = path.strip_prefix(before).and_then(|name| self.policies.get(name)) {
+                return format!("{before}{name}");
+            }
+        }
         for (from, to) in self.moved() {
             let (bare, to_bare) = (from.trim_end_matches('/'), to.trim_end_matches('/'));
             // `secret*` is about this mount only if no other begins so.
@@ -91,7 +104,7 @@ impl Names {
 
     /// Whether somebody said that the policy of this name here is to stand for the snapshot's.
     pub(super) fn shares_policy(&self, name: &str) -> bool {
-        self.policies.get(name).is_some_and(|here| here == name)
+        self.policies.get(name).is_some_and(|here| here == name && self.here.contains(name))
     }
 
     /// Whether nothing clashes. Otherwise somebody at the terminal is asked for other names, which are to be tried again.
@@ -101,6 +114,10 @@ impl Names {
     pub(super) fn settle(&mut self, clashes: &[Clash]) -> Result<bool, CliError> {
         let mut lines = Vec::new();
         for clash in clashes {
+            if matches!(clash, Clash::Policy(name) if name == "default") {
+                lines.push("`default` was changed both there and here".into());
+                continue;
+            }
             let (problem, flag, name) = match clash {
                 Clash::Mount(path, why) => {
                     (format!("{path} cannot stand at {}: {why}", self.path(path)), "mount", trim(path))
@@ -194,7 +211,12 @@ mod tests {
     #[test]
     fn patterns_follow_their_mounts() {
         let there = ["secret/", "team/", "teams/", "auth/approle/", "policy/"].map(String::from).to_vec();
-        let mut names = Names { mounts: BTreeMap::new(), policies: BTreeMap::new(), there };
+        let mut names = Names {
+            mounts: BTreeMap::new(),
+            policies: [("app".into(), "old".into())].into(),
+            there,
+            here: BTreeSet::new(),
+        };
         for (from, to) in [("secret/", "/old/"), ("team/", "secret"), ("auth/approle/", "vault"), ("policy/", "p")] {
             names.move_mount(from, to).unwrap();
         }
@@ -211,6 +233,7 @@ mod tests {
             ("auth/approle/role/+/secret-id", "auth/vault/role/+/secret-id"),
             ("sys/auth/approle", "sys/auth/vault"),
             ("sys/policy/a", "sys/policy/a"),
+            ("sys/policies/acl/app", "sys/policies/acl/old"),
         ] {
             assert_eq!(names.path(there), here);
         }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use keyward_server::import::{Done, Outcome, content};
+use keyward_server::import::{Done, Outcome};
 
 use super::names::Clash;
 use super::read::{Reader, Sink};
@@ -56,14 +56,21 @@ impl Plan {
             count: 0,
         };
         pass.all(reader)?;
-        let fixed = sender.names(None)?.names;
+        let mut fixed = sender.names(None)?.names;
+        // A mount that was being moved says nothing about what it has.
+        for mount in reader.snapshot.mounts().iter().chain(reader.snapshot.auth_mounts()).filter(|mount| mount.tainted)
+        {
+            fixed.retain(|name| name.strip_prefix("sys/mounts/") != Some(&mount.uuid));
+        }
         let mut gone = Vec::new();
         for uuid in fixed.iter().filter_map(|name| name.strip_prefix("sys/mounts/")) {
             let (came, uuid) = (sender.names(Some(uuid))?, Some(uuid.to_owned()));
             let Some((path, engine)) = came.mount else { continue };
             let is_refused = pass.outcome(None, &format!("sys/mounts/{}", uuid.as_deref().unwrap_or_default()))
                 == Some(Outcome::Refused);
-            if !is_refused && !(pass.incomplete.contains(&uuid) && !path.starts_with("auth/")) {
+            // A log-in that cannot be read is removed; a secret is not.
+            let is_whole = !pass.incomplete.contains(&uuid) || path.starts_with("auth/");
+            if !is_refused && is_whole {
                 gone.push((Scope { uuid, path, engine: Some(engine), planned: None }, came.names));
             }
         }
@@ -101,8 +108,8 @@ impl Pass<'_, '_> {
     fn all(&mut self, reader: &Reader<'_>) -> Result<(), CliError> {
         let (fixed, mounts) = (Scope::default(), reader.mounts()?);
         self.some(&fixed, |sink| mounts.iter().try_for_each(|mount| sink(mount.thing())))?;
-        self.some(&fixed, |sink| reader.policies(sink).and_then(|()| reader.settings(sink)))?;
-        self.some(&fixed, |sink| reader.identity(sink))?;
+        self.restrictions(reader, &fixed, |sink| reader.policies(sink).and_then(|()| reader.identity(sink)))?;
+        self.some(&fixed, |sink| reader.settings(sink))?;
         for mount in &mounts {
             let (outcome, content) = (self.outcome(None, &mount.thing().name), &mount.content);
             if matches!(outcome, Some(Outcome::Refused | Outcome::Taken)) {
@@ -110,9 +117,9 @@ impl Pass<'_, '_> {
             }
             let planned = matches!(outcome, Some(Outcome::New | Outcome::Updated)).then(|| content.clone());
             let (uuid, engine) = (Some(mount.there.uuid.clone()), Some(content.kind.clone()));
-            self.some(&Scope { uuid, path: content.path.clone(), engine, planned }, |sink| {
-                reader.contents(mount, sink)
-            })?;
+            let scope = Scope { uuid, path: content.path.clone(), engine, planned };
+            self.restrictions(reader, &scope, |sink| reader.revocations(mount.there, sink))?;
+            self.some(&scope, |sink| reader.contents(mount, sink))?;
         }
         self.some(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))
     }
@@ -134,6 +141,27 @@ impl Pass<'_, '_> {
         Ok(())
     }
 
+    /// Sends things without which others may have more rights than in the snapshot. If one is refused, those do not come.
+    fn restrictions(
+        &mut self,
+        reader: &Reader<'_>,
+        scope: &Scope,
+        read: impl FnOnce(Sink<'_>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let before = self.report.refused();
+        self.some(scope, read)?;
+        if self.sender.dry_run || reader.open.partial || self.report.refused() == before {
+            return Ok(());
+        }
+        self.session.output.progress("");
+        self.session.output.hint(&self.report.refusals());
+        Err(CliError::Server(
+            "policies, identities or revocation lists cannot be kept here, so the log-ins and tokens after them did not come\n\
+             without them somebody may have more rights than in the snapshot; remove the cause, or go on with -partial"
+                .into(),
+        ))
+    }
+
     /// Sends what `read` gives.
     fn some(&mut self, scope: &Scope, read: impl FnOnce(Sink<'_>) -> Result<(), CliError>) -> Result<(), CliError> {
         let mut queue = Queue::default();
@@ -142,7 +170,7 @@ impl Pass<'_, '_> {
             let planned = self.outcome(scope.uuid.as_ref(), &thing.name).filter(|_| is_secret);
             match thing.state {
                 State::Comes { .. } if planned == Some(Outcome::Same) => {
-                    self.note(scope, thing, Some(Done { outcome: Outcome::Same, note: None }));
+                    self.note(scope, thing, Some(Done::new(Outcome::Same, None)));
                 }
                 State::Comes { .. } | State::Gone => self.send(scope, queue.push(thing))?,
                 _ => self.note(scope, thing, None),
@@ -193,7 +221,8 @@ pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Cl
         }
     }
     for (name, text) in reader.policy_texts()? {
-        if name != "default" && !reader.names.shares_policy(&name) && policy_is_taken(sender, reader, &name, &text)? {
+        let thing = Thing::new(format!("sys/policies/acl/{}", reader.names.policy(&name)), &text);
+        if !reader.names.shares_policy(&name) && taken(sender, thing)?.is_some() {
             clashes.push(Clash::Policy(name));
         }
     }
@@ -205,23 +234,13 @@ pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Cl
 /// # Errors
 /// As [`clashes`].
 pub(super) fn strangers(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTreeSet<String>, CliError> {
-    let (there, none) = (reader.policy_texts()?, content::Policy { text: String::new(), expires: None });
-    let mut strangers = BTreeSet::new();
+    let (there, mut strangers) = (reader.policy_texts()?, BTreeSet::new());
     for name in reader.seen.borrow().policies.iter().filter(|name| !there.contains_key(*name)) {
-        if name != "default" && !reader.names.shares_policy(name) && policy_is_taken(sender, reader, name, &none)? {
+        if !reader.names.shares_policy(name) && sender.has_own_policy(reader.names.policy(name))? {
             strangers.insert(name.clone());
         }
     }
     Ok(strangers)
-}
-
-fn policy_is_taken(
-    sender: &Sender<'_>,
-    reader: &Reader<'_>,
-    name: &str,
-    text: &content::Policy,
-) -> Result<bool, CliError> {
-    Ok(taken(sender, Thing::new(format!("sys/policies/acl/{}", reader.names.policy(name)), text))?.is_some())
 }
 
 /// Why the place of a thing is taken, if it is.

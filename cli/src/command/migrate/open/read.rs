@@ -35,7 +35,7 @@ const BUILT_IN: [&str; 4] = ["response-wrapping", "control-group", "default-ceil
 pub(super) struct Reader<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) names: &'a Names,
-    open: &'a Open,
+    pub(super) open: &'a Open,
     /// What has ended by then does not come.
     pub(super) now: Timestamp,
     /// What was seen on the way.
@@ -49,6 +49,8 @@ pub(super) struct Seen {
     pub(super) policies: BTreeSet<String>,
     /// Those that somebody holds together.
     pub(super) combinations: BTreeSet<Vec<String>>,
+    /// Token roles that give policies which they do not name.
+    pub(super) open_roles: BTreeSet<String>,
     /// Entries in the cubbyholes of tokens that come.
     pub(super) cubbyholes: u64,
 }
@@ -182,6 +184,9 @@ impl<'a> Reader<'a> {
                 return Err(CliError::Usage(format!("-policy: two policies would be called `{here}`")));
             }
             sink(match texts.remove(&policy.name) {
+                Some(_) if self.names.shares_policy(&policy.name) => {
+                    Thing::with(name, State::Stays("the policy that is here stands for it".into()))
+                }
                 Some(text) => Thing::new(name, &text),
                 None if policy.kind != PolicyKind::Acl => {
                     let why = "Keyward has no Sentinel, so what it refused is allowed here; write it as a rule";

@@ -44,6 +44,7 @@ enum Topic {
     Differs,
     Removed,
     Kept,
+    Outdated,
     Conflict,
 }
 
@@ -62,6 +63,9 @@ impl Topic {
             Self::Differs => ("differs", "Is different here:"),
             Self::Removed => ("removed", "Is removed here:"),
             Self::Kept => ("kept", "Stays as it is here:"),
+            Self::Outdated => {
+                ("outdated", "Its change cannot be kept here, so it is still as an earlier snapshot had it:")
+            }
             Self::Conflict => ("conflict", "Stays as it is here, unless -overwrite=PATH names it:"),
         }
     }
@@ -115,7 +119,7 @@ impl Report {
         }
         let (row, is_gone) = (self.rows.entry(sort).or_default(), matches!(thing.state, State::Gone));
         row.there += u64::from(!is_gone);
-        let Some(Done { mut outcome, note }) = done.cloned() else {
+        let Some(Done { mut outcome, note, outdated }) = done.cloned() else {
             return match &thing.state {
                 State::BuiltIn => row.built_in.push(shown()),
                 State::Stays(why) => {
@@ -137,6 +141,9 @@ impl Report {
             Outcome::Taken => remark(Topic::Conflict, note.as_deref().unwrap_or("made here, and there, too")),
             Outcome::Kept => remark(Topic::Kept, "changed or removed here only"),
             Outcome::Removed => remark(Topic::Removed, "the snapshot no longer has it"),
+            Outcome::Refused if outdated => {
+                remark(Topic::Outdated, note.as_deref().unwrap_or_default());
+            }
             Outcome::Refused => remark(Topic::Refused, note.as_deref().unwrap_or_default()),
             Outcome::New | Outcome::Updated | Outcome::Same => {
                 let State::Comes { values, note: own, .. } = &thing.state else { return };
@@ -147,6 +154,16 @@ impl Report {
         *row.outcomes.entry(outcome).or_default() += 1;
     }
 
+    /// How many things were refused so far.
+    pub(super) fn refused(&self) -> u64 {
+        self.total(&[Outcome::Refused])
+    }
+
+    /// Those, for people.
+    pub(super) fn refusals(&self) -> String {
+        remarks(self.remarks.iter().filter(|((topic, _), _)| matches!(topic, Topic::Refused | Topic::Outdated)))
+    }
+
     /// Whether anything comes or goes.
     pub(super) fn changes_anything(&self) -> bool {
         self.total(&[Outcome::New, Outcome::Updated, Outcome::Removed]) > 0
@@ -154,7 +171,7 @@ impl Report {
 
     /// Whether somebody has to decide something, or something did not come that `planned` had come.
     pub(super) fn needs_attention(&self, planned: &Self) -> bool {
-        self.remarks.keys().any(|(topic, _)| *topic == Topic::Conflict) || self.surprises(planned).next().is_some()
+        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated) || self.surprises(planned).next().is_some()
     }
 
     /// For people, before anything happens.
@@ -210,7 +227,7 @@ impl Report {
     /// What the first pass did not say, or said of fewer.
     fn surprises<'a>(&'a self, planned: &'a Self) -> impl Iterator<Item = (&'a (Topic, String), &'a Named)> {
         self.remarks.iter().filter(|(key, named)| {
-            matches!(key.0, Topic::Refused | Topic::Conflict)
+            matches!(key.0, Topic::Refused | Topic::Outdated | Topic::Conflict)
                 && planned.remarks.get(key).is_none_or(|said| said.count < named.count)
         })
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use keyward_model::Timestamp;
 use keyward_policy::{Acl, Capabilities, Operation, Policy, Rule, Subject};
+use keyward_server::import::Known;
 use keyward_snapshot::Product;
 
 use super::names::Names;
@@ -31,7 +32,17 @@ const STOCK: [&str; 14] = [
     "identity/oidc/provider/",
 ];
 
-/// Whether a `default` has no rules of an operator's, so that Keyward's own does the same.
+/// What it has had in every release.
+const ALWAYS: [&str; 6] = [
+    "auth/token/lookup-self",
+    "auth/token/renew-self",
+    "auth/token/revoke-self",
+    "cubbyhole/*",
+    "sys/wrapping/wrap",
+    "sys/wrapping/unwrap",
+];
+
+/// Whether no operator added rules to a `default` or removed some, so that Keyward's own does the same.
 pub(super) fn is_stock(text: &str) -> bool {
     let is_stock = |rule: &Rule| {
         let is_own = rule.path.contains("{{identity.entity.");
@@ -41,7 +52,8 @@ pub(super) fn is_stock(text: &str) -> bool {
             && !rule.capabilities.contains(Capabilities::DENY)
             && (is_own || !rule.path.starts_with("identity/entity/"))
     };
-    keyward_policy::parse(text).is_ok_and(|policy| policy.rules.iter().all(is_stock))
+    let has_all = |rules: &[Rule]| ALWAYS.iter().all(|path| rules.iter().any(|rule| rule.path == *path));
+    keyward_policy::parse(text).is_ok_and(|policy| policy.rules.iter().all(is_stock) && has_all(&policy.rules))
 }
 
 /// The text of a policy with the paths that mounts have here. Comments and layout stay.
@@ -66,19 +78,22 @@ pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Cl
     ))))
 }
 
-/// Names what policies allow or refuse here and not there. `here` has the paths of this server's mounts.
+/// Names what policies and token roles allow or refuse here and not there.
 ///
 /// # Errors
 /// A policy cannot be read.
-pub(super) fn compare(reader: &Reader<'_>, here: &[String], report: &mut Report) -> Result<(), CliError> {
+pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -> Result<(), CliError> {
     let mounts = reader.mounts()?;
-    let others = || here.iter().filter(|path| mounts.iter().all(|mount| mount.content.path != **path));
+    let others = || known.mounts.iter().filter(|path| mounts.iter().all(|mount| mount.content.path != **path));
     let mut policies = BTreeMap::new();
     for (there, text) in reader.policy_texts()? {
         let Ok(mut policy) = keyward_policy::parse(&text.text) else { continue };
         let shown = format!("sys/policies/acl/{}", reader.names.policy(&there));
         if text.text.contains("mfa_methods") {
             report.warn(&shown, "its `mfa_methods` ask for no second factor here".into());
+        }
+        for (name, _) in reader.names.renamed().filter(|(name, _)| text.text.contains(&format!("\"{name}\""))) {
+            report.warn(&shown, format!("its parameters may name the policy `{name}`, and do not follow -policy"));
         }
         policy.rules.iter_mut().for_each(|rule| rule.path = without_templates(&rule.path));
         let acl = compiled(&[Arc::new(policy.clone())]);
@@ -91,6 +106,14 @@ pub(super) fn compare(reader: &Reader<'_>, here: &[String], report: &mut Report)
             }
         }
         policies.insert(there, Arc::new(policy));
+    }
+    let came: BTreeSet<&str> = policies.keys().map(|there| reader.names.policy(there)).chain(["default"]).collect();
+    let own: Vec<_> = known.policies.iter().filter(|name| !came.contains(name.as_str())).collect();
+    for role in reader.seen.borrow().open_roles.iter().filter(|_| !own.is_empty()) {
+        report.warn(
+            role,
+            format!("it may also give policies that are not from the snapshot: {}", Report::some_of(own.clone())),
+        );
     }
     if reader.snapshot.about().product != Product::Vault {
         return Ok(());
@@ -180,6 +203,7 @@ mod tests {
     #[test]
     fn a_default_with_rules_of_an_operator_is_not_stock() {
         assert!(is_stock(keyward_policy::DEFAULT_POLICY));
+        assert!(!is_stock(&policy(&[("auth/token/lookup-self", "read")])));
         for rule in
             [("secret/data/shared", "read"), ("cubbyhole/*", "deny"), ("identity/entity/*", "read"), ("*", "read")]
         {

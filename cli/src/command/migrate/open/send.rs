@@ -137,6 +137,18 @@ impl<'a> Sender<'a> {
         Ok(all)
     }
 
+    /// Whether the server has a policy of this name that did not come from this source. Its `default` counts once it is changed.
+    ///
+    /// # Errors
+    /// Refused.
+    pub(super) fn has_own_policy(&self, name: &str) -> Result<bool, CliError> {
+        let content = json!(content::Policy { text: String::new(), expires: None });
+        let name = format!("sys/policies/acl/{name}");
+        let probe = Item { name, content: Some(&content), values: Vec::new(), more: false, overwrite: false };
+        debug_assert!(self.dry_run);
+        Ok(self.batch(&Scope::default(), vec![probe])?.iter().any(|done| done.outcome == Outcome::Taken))
+    }
+
     /// What became of each of the things, which come or are gone. A secret that is too large for one request is the only one.
     ///
     /// # Errors
@@ -186,7 +198,7 @@ impl<'a> Sender<'a> {
     /// A batch that is too much for the server's limits is sent in halves.
     fn batch(&self, scope: &Scope, items: Vec<Item<&Value>>) -> Result<Vec<Done>, CliError> {
         let count = items.len();
-        let all = |outcome, note: Option<String>| Ok(vec![Done { outcome, note }; count]);
+        let all = |outcome, note: Option<String>| Ok(vec![Done::new(outcome, note); count]);
         if self.client.is_none() || count == 0 {
             return all(Outcome::New, None);
         }

@@ -1,16 +1,33 @@
 //! What log-in methods keep, and the roles of the token store.
 
+use std::collections::BTreeSet;
+
 use keyward_server::import::Hidden;
 use keyward_server::import::content::{ROLE_KEY, SecretId};
 use keyward_snapshot::{AppRole, Definition, Mount};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Reader, Sink, or_unreadable, signed};
 use crate::command::migrate::open::thing::{State, Thing};
 use crate::error::CliError;
 
 impl Reader<'_> {
-    /// Revocation lists come before the certificates that they restrict.
+    /// The revocation lists of a mount, if it has any.
+    ///
+    /// # Errors
+    /// What `sink` refuses; one cannot be read.
+    pub(in super::super) fn revocations(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), CliError> {
+        if mount.kind != "cert" {
+            return Ok(());
+        }
+        for list in self.snapshot.crls(mount) {
+            let list = list?;
+            let note = list.url.map(|url| format!("Keyward does not fetch {url}: write each new list to this path"));
+            sink(Thing::new(format!("crls/{}", list.name), &list.serials.join(" ")).noting(note))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn method(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), CliError> {
         match mount.kind.as_str() {
             "approle" => return self.approles(mount, sink),
@@ -19,14 +36,6 @@ impl Reader<'_> {
                     sink(or_unreadable(user, |user| {
                         self.defined("", &user.definition, &[("password_hash", user.bcrypt.expose())])
                     })?)?;
-                }
-            }
-            "cert" => {
-                for list in self.snapshot.crls(mount) {
-                    let list = list?;
-                    let note =
-                        list.url.map(|url| format!("Keyward does not fetch {url}: write each new list to this path"));
-                    sink(Thing::new(format!("crls/{}", list.name), &json!({ "serials": list.serials })).noting(note))?;
                 }
             }
             _ => {}
@@ -94,15 +103,22 @@ impl Reader<'_> {
             let Some(list) = body.get_mut(name) else { continue };
             let there: Vec<String> = serde_json::from_value(list.take()).map_err(|_| unreadable())?;
             *list = match name {
-                "disallowed_policies" => there.iter().map(|name| self.names.policy(name)).collect(),
+                "disallowed_policies" => {
+                    let both: BTreeSet<_> = there.iter().flat_map(|name| [name, self.names.policy(name)]).collect();
+                    both.into_iter().collect()
+                }
                 _ => self.held(&there).into(),
             };
         }
-        let has_patterns = ["allowed_policies_glob", "disallowed_policies_glob"]
-            .iter()
-            .any(|name| body.get(*name).and_then(Value::as_array).is_some_and(|patterns| !patterns.is_empty()));
-        let note = (has_patterns && self.names.source().policies.iter().any(|(there, here)| there != here))
-            .then(|| "its patterns of policies do not follow -policy: check them".to_owned());
+        let has = |name: &str| body.get(name).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
+        let is_open = has("allowed_policies_glob")
+            || (!has("allowed_policies") && (has("disallowed_policies") || has("disallowed_policies_glob")));
+        if is_open {
+            self.seen.borrow_mut().open_roles.insert(format!("{before}{}", definition.path));
+        }
+        let note = ((has("allowed_policies_glob") || has("disallowed_policies_glob"))
+            && self.names.renamed().next().is_some())
+        .then(|| "its patterns of policies do not follow -policy: check them".to_owned());
         body.extend(more.iter().map(|(name, text)| ((*name).to_owned(), (*text).into())));
         Ok(Thing::new(format!("{before}{}", definition.path), &body).noting(note))
     }
