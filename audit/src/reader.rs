@@ -1,7 +1,7 @@
 //! Splitting a segment into lines, in bounded memory, however damaged it is.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::Path;
 
 /// The longest line that is read as one, in bytes; the longest record is far shorter.
@@ -35,6 +35,13 @@ pub(crate) struct Reader<R = File> {
 impl Reader {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         Ok(Self::new(File::open(path)?))
+    }
+
+    /// Reads the file anew from this offset on.
+    pub(crate) fn rewind(&mut self, at: u64) -> io::Result<()> {
+        self.file.seek(SeekFrom::Start(at))?;
+        (self.from, self.to, self.at, self.ended) = (0, 0, at, false);
+        Ok(())
     }
 }
 

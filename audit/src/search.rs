@@ -76,6 +76,8 @@ struct Cursor {
     open: Option<(PathBuf, Reader)>,
     /// What the newest segment ends with, if nothing follows it: a record that is being written.
     unfinished: Option<u64>,
+    /// The last such place that was looked at a second time.
+    read_again: Option<u64>,
     found: Option<Found>,
 }
 
@@ -101,7 +103,7 @@ impl Search {
                 Ok((path, bytes))
             });
             let segments = sized.collect::<io::Result<_>>()?;
-            streams.push(Cursor { stream, segments, open: None, unfinished: None, found: None });
+            streams.push(Cursor { stream, segments, open: None, unfinished: None, read_again: None, found: None });
         }
         Ok(Self { filter, streams, given: BTreeMap::new(), progress })
     }
@@ -148,8 +150,14 @@ impl Cursor {
             let before = reader.at();
             let token = reader.token().map_err(|error| named(path, &error))?;
             if let (Some(at), Some(_)) = (self.unfinished, &token) {
-                note(Note::Damaged(path, at));
                 self.unfinished = None;
+                // A running server may have written records where this reader saw zeros.
+                if self.read_again < Some(at) {
+                    self.read_again = Some(at);
+                    reader.rewind(at).map_err(|error| named(path, &error))?;
+                    continue;
+                }
+                note(Note::Damaged(path, at));
             }
             let mut ended = false;
             match token {

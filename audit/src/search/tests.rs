@@ -119,3 +119,20 @@ fn damage_is_named_and_does_not_end_the_search() {
     std::fs::write(&file, &growing).unwrap();
     assert_eq!(found(&paths, Filter::default()), ((0..100).collect(), vec![]));
 }
+
+#[test]
+fn records_that_are_written_during_a_search_are_no_damage() {
+    let dir = TempDir::new().unwrap();
+    write(dir.path(), 1, 0..1200);
+    let files = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path());
+    let segment = files.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    let whole = std::fs::read(&segment).unwrap();
+    let mut begun = whole.clone();
+    begun[10_000..].fill(0);
+    std::fs::write(&segment, begun).unwrap();
+    let mut search = Search::begin(&[dir.path().to_owned()], Filter::default()).unwrap();
+    let mut next = || search.next(&mut |note| assert!(!matches!(note, Note::Damaged(..)))).unwrap();
+    assert!(next().is_some());
+    std::fs::write(&segment, whole).unwrap();
+    assert_eq!(std::iter::from_fn(next).count(), 1199);
+}
