@@ -247,16 +247,24 @@ fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
     open(address, &ours, &vault.data(), &key, &[]).succeeds();
     assert_eq!(ours.get("auth/userpass/users/ann").json()["data"]["token_policies"], json!(["app", "old-admin"]));
 
-    // A mount that was made anew at its path takes the place of the one before.
     vault.restart();
     vault.unseal();
     let mut theirs = vault.client();
+    // Who logs in for the first time on both sides is one person, and is disabled as one.
+    let log_in =
+        |client: &Client| client.without_token().post("auth/userpass/login/ann", &json!({ "password": PASSWORD }));
+    let [there, here] = [&theirs, &ours].map(|client| log_in(client).expect(200).json()["auth"].take());
+    theirs.post(&format!("identity/entity/id/{}", there["entity_id"].as_str().unwrap()), &json!({ "disabled": true }));
+    // A mount that was made anew at its path takes the place of the one before.
     theirs.delete("sys/mounts/old").expect(204);
     theirs.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
     theirs.post("old/b", &json!({ "b": 1 })).expect(204);
     vault.stop();
     open(address, &ours, &vault.data(), &key, &[]).succeeds();
     assert_eq!(ours.list("old").json()["data"]["keys"], json!(["b"]));
+    log_in(&ours).expect(403);
+    ours.with_token(here["client_token"].as_str().unwrap()).get("old/b").expect(403);
+    open(address, &ours, &vault.data(), &key, &["-overwrite=old/data/b"]).fails("nothing is called `old/data/b`");
 }
 
 #[test]

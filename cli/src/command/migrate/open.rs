@@ -110,6 +110,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     while !names.settle(&pass::clashes(&sender, &Reader::new(&snapshot, &names, open, now))?)? {}
     let reader = Reader::new(&snapshot, &names, open, now);
     let (plan, mut planned) = Plan::make(session, &sender, &reader)?;
+    sender.check_overwrite()?;
     let mut strangers = pass::strangers(&sender, &reader)?;
     if strangers.remove("default") {
         planned.warn("sys/policies/acl/default", "it was changed here, and imported tokens get what it allows".into());

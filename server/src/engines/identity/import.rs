@@ -17,7 +17,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
         object: "imported entities",
         look: |draft, at| {
             let found = rows::entity(draft, id_of(at.name)?)?;
-            found.map(|entity| state_of(&Entity { updated: Timestamp(0), ..entity })).transpose()
+            found.map(|entity| state_of(&Entity { updated: Timestamp(0), merged: Vec::new(), ..entity })).transpose()
         },
         prepare: entity,
         remove: remove_entity,
@@ -75,7 +75,11 @@ fn entity<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let merged = merged.iter().map(|id| id_of(id)).collect::<Result<_, _>>()?;
     let entity = Entity { id, name, policies, metadata, disabled, created, updated: created, merged };
     Ok(Prepared::new(move |draft| {
-        change::put_entity(draft, &Entity { updated: draft.now(), ..entity.clone() })?;
+        let mut entity = Entity { updated: draft.now(), ..entity.clone() };
+        entity.merged.extend(rows::entity(draft, id)?.into_iter().flat_map(|before| before.merged));
+        entity.merged.sort_unstable();
+        entity.merged.dedup();
+        change::put_entity(draft, &entity)?;
         for merged in &entity.merged {
             draft.put(Table::Subjects, &rows::key(rows::MERGED, *merged), Columns::default(), &id.0)?;
         }
@@ -96,11 +100,21 @@ fn alias<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let given: content::Alias = given.read()?;
     let (id, entity) = (id_of(at.name)?, id_of(&given.owner)?);
     Ok(Prepared::new(move |draft| {
-        rows::entity(draft, entity)?.ok_or(waits("its entity is not here"))?;
+        let (owner, place) = (rows::entity(draft, entity)?, place(draft, at, &given)?);
+        let double = rows::alias_at(draft, &place)?.filter(|other| other.id != id);
+        let double =
+            double.map(|double| made_by_a_login(draft, &double, &place).map(|made| (double, made))).transpose()?;
+        let owner = owner.ok_or(waits("its entity is not here"))?;
+        if let Some((double, made)) = double {
+            change::remove_alias(draft, &double)?;
+            if made.id != owner.id {
+                change::merge_entities(draft, owner, &[made], &[])?;
+            }
+        }
         let alias = Alias {
             id,
             entity,
-            place: place(draft, at, &given)?,
+            place,
             custom_metadata: given.custom_metadata.clone(),
             metadata: given.metadata.clone(),
             created: given.created,
@@ -109,6 +123,21 @@ fn alias<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
         };
         change::put_alias(draft, &alias)
     }))
+}
+
+/// Whoever logged in for the first time on both sides has two entities. The one here becomes part of the source's, if nobody
+/// has given it anything.
+fn made_by_a_login(draft: &mut Draft<'_>, alias: &Alias, place: &Place) -> Result<Entity, Refusal> {
+    let entity = rows::entity(draft, alias.entity)?.ok_or_else(|| Refusal::internal("an alias has no entity"))?;
+    let is_bare = entity.policies.is_empty() && entity.metadata.is_empty() && alias.custom_metadata.is_empty();
+    let is_alone = rows::belongings(draft, entity.id)?.aliases.len() == 1;
+    if entity.name.starts_with("entity_") && is_bare && is_alone && !entity.disabled && alias.place == *place {
+        return Ok(entity);
+    }
+    Err(Refusal::malformed(format!(
+        "`{}` at {} belongs to the entity `{}` here: delete that alias, and open the snapshot again",
+        place.name, place.accessor, entity.name
+    )))
 }
 
 fn group<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {

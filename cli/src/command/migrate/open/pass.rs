@@ -107,7 +107,10 @@ impl Plan {
 impl Pass<'_, '_> {
     fn all(&mut self, reader: &Reader<'_>) -> Result<(), CliError> {
         let (fixed, mounts) = (Scope::default(), reader.mounts()?);
-        self.some(&fixed, |sink| mounts.iter().try_for_each(|mount| sink(mount.thing())))?;
+        // One that moves may make room for a new one.
+        let mut things: Vec<_> = mounts.iter().map(|mount| mount.thing()).collect();
+        things.sort_by_key(|thing| self.outcome(None, &thing.name) == Some(Outcome::New));
+        self.some(&fixed, |sink| things.into_iter().try_for_each(sink))?;
         self.restrictions(reader, &fixed, |sink| reader.policies(sink).and_then(|()| reader.identity(sink)))?;
         self.some(&fixed, |sink| reader.settings(sink))?;
         for mount in &mounts {

@@ -136,6 +136,10 @@ impl Report {
                 outcome = Outcome::Kept;
                 remark(Topic::Kept, "ended there, and was renewed or used here; revoke it if it was revoked there");
             }
+            Outcome::Conflict if !is_gone && matches!(sort, Sort::Token | Sort::SecretId) => {
+                outcome = Outcome::Kept;
+                remark(Topic::Kept, "revoked or used up here");
+            }
             Outcome::Conflict if is_gone => remark(Topic::Conflict, "removed there, and changed here"),
             Outcome::Conflict => remark(Topic::Conflict, "changed there, and changed or removed here"),
             Outcome::Taken => remark(Topic::Conflict, note.as_deref().unwrap_or("made here, and there, too")),
@@ -182,7 +186,8 @@ impl Report {
         }
         let mut all: Vec<_> = self.general.iter().chain(&self.remarks).collect();
         all.sort_by_key(|((topic, _), named)| (*topic, named.names.first()));
-        text + &remarks(all) + "\n"
+        let is_cut = all.iter().any(|(_, named)| named.count > SHOWN_MAX);
+        text + &remarks(all) + if is_cut { "\n-format=json has all names.\n\n" } else { "\n" }
     }
 
     /// For people, afterwards.

@@ -85,6 +85,12 @@ pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Cl
 pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -> Result<(), CliError> {
     let mounts = reader.mounts()?;
     let others = || known.mounts.iter().filter(|path| mounts.iter().all(|mount| mount.content.path != **path));
+    let has_followed = |rule: &Rule| {
+        reader
+            .names
+            .moved()
+            .any(|(_, to)| rule.path.starts_with(to) || rule.path.strip_suffix('*') == to.strip_suffix('/'))
+    };
     let mut policies = BTreeMap::new();
     for (there, text) in reader.policy_texts()? {
         let Ok(mut policy) = keyward_policy::parse(&text.text) else { continue };
@@ -100,7 +106,7 @@ pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -
         for other in others().filter(|other| acl.has_access_under(other)) {
             report.warn(&shown, format!("it also reaches {other}, which is not from the snapshot"));
         }
-        for rule in policy.rules.iter().filter(|rule| rule.path.contains(['*', '+'])) {
+        for rule in policy.rules.iter().filter(|rule| rule.path.contains(['*', '+']) && !has_followed(rule)) {
             for (from, to) in reader.names.moved().filter(|(from, to)| reaches(rule, from) != reaches(rule, to)) {
                 report.warn(&shown, format!("its rule for `{}` does not follow {from} to {to}", rule.path));
             }

@@ -1,5 +1,7 @@
 //! Things go to the server in batches.
 
+use std::cell::Cell;
+
 use keyward_model::Id;
 use keyward_server::import::{Batch, Begin, Done, Hidden, Item, Known, Names, NamesAsked, Outcome, content};
 use keyward_snapshot::Snapshot;
@@ -22,7 +24,8 @@ pub(super) struct Sender<'a> {
     client: Option<Client>,
     /// `sys/import/<source>`.
     path: String,
-    overwrite: &'a [String],
+    /// The paths of `-overwrite`, each with whether it has named anything.
+    overwrite: Vec<(&'a str, Cell<bool>)>,
     /// Whether the server only says what would happen.
     pub(super) dry_run: bool,
 }
@@ -81,6 +84,7 @@ impl<'a> Sender<'a> {
         let system = snapshot.mounts().iter().filter(|mount| mount.kind == "system").map(|mount| &mount.uuid);
         let source = [&snapshot.about().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
         let source = source.ok_or(CliError::Local("the snapshot has no id of its cluster".into()))?;
+        let overwrite = overwrite.iter().map(|path| (path.trim_start_matches('/'), Cell::new(false))).collect();
         Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), overwrite, dry_run: true })
     }
 
@@ -95,19 +99,30 @@ impl<'a> Sender<'a> {
     /// Refused, or it is no Keyward that can take a snapshot.
     pub(super) fn known(&self) -> Result<Known, CliError> {
         let Some(client) = &self.client else { return Ok(Known::default()) };
+        let address = &client.target().address.value;
         let unknown =
-            || CliError::Server("this server cannot take a snapshot of Vault\nis it a Keyward of this release?".into());
+            || CliError::Server(format!("{address} cannot take a snapshot of Vault\nis it a Keyward of this release?"));
         match client.get(&self.path, &[]) {
             Ok(Some(answer)) => data(answer.body),
             Ok(None) => Err(unknown()),
             Err(CliError::Refused(refusal)) if refusal.status == 404 => Err(unknown()),
-            Err(CliError::Refused(refusal)) if refusal.status == 403 => Err(CliError::Server(
-                "the token is missing, has ended, or may not open snapshots; nothing was changed\n\
-                 log in with `keyward login`; the token needs: path \"sys/import/*\" { capabilities = [\"read\", \"update\", \"sudo\"] }"
-                    .into(),
-            )),
+            Err(CliError::Refused(refusal)) if refusal.status == 403 => Err(CliError::Server(format!(
+                "{address} refuses: the token is missing, has ended, or may not open snapshots; nothing was changed\n\
+                 log in with `keyward login`; the token needs: path \"sys/import/*\" {{ capabilities = [\"read\", \"update\", \"sudo\"] }}"
+            ))),
             Err(error) => Err(error),
         }
+    }
+
+    /// After the first pass.
+    ///
+    /// # Errors
+    /// A path of `-overwrite` has named nothing.
+    pub(super) fn check_overwrite(&self) -> Result<(), CliError> {
+        let Some((path, _)) = self.overwrite.iter().find(|(_, named)| !named.get()) else { return Ok(()) };
+        Err(CliError::Usage(format!(
+            "-overwrite: nothing is called `{path}`; give a path as the list shows it, that of a secret without `data/`"
+        )))
     }
 
     /// From here on things change.
@@ -186,12 +201,13 @@ impl<'a> Sender<'a> {
 
     fn item<'t>(&self, scope: &Scope, thing: &'t Thing, values: &[(u64, Hidden)]) -> Item<&'t Value> {
         let shown = scope.shown(thing);
-        let is_meant = |path: &String| {
-            let path = path.trim_start_matches('/');
-            shown == path || (path.ends_with('/') && shown.starts_with(path))
-        };
+        let is_meant = |path: &str| shown == path || (path.ends_with('/') && shown.starts_with(path));
         let content = if let State::Comes { content, .. } = &thing.state { Some(content) } else { None };
-        let overwrite = self.overwrite.iter().any(is_meant);
+        let mut overwrite = false;
+        for (_, named) in self.overwrite.iter().filter(|(path, _)| is_meant(path)) {
+            named.set(true);
+            overwrite = true;
+        }
         Item { name: thing.name.clone(), content, values: values.to_vec(), more: false, overwrite }
     }
 

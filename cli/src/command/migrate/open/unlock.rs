@@ -1,6 +1,7 @@
 //! From a file and its keys to a snapshot that can be read.
 
 use std::io::{self, IsTerminal as _};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -58,9 +59,7 @@ pub(super) fn open(session: &mut Session, open: &Open) -> Result<Snapshot, CliEr
             });
             sealed.unseal(&ask(session, *threshold)?)?
         }
-        Seal::Shamir { .. } => {
-            sealed.unseal(&keys_in(&input::document(open.unseal_keys.as_deref().unwrap_or("-"))?))?
-        }
+        Seal::Shamir { .. } => sealed.unseal(&read_keys(open.unseal_keys.as_deref().unwrap_or("-"))?)?,
     };
     let about = snapshot.about();
     let version = about.version.as_ref().map(|version| format!(" {version}")).unwrap_or_default();
@@ -84,6 +83,21 @@ fn ask(session: &mut Session, needed: u8) -> Result<Vec<Secret<String>>, CliErro
     Ok(keys)
 }
 
+fn read_keys(file: &str) -> Result<Vec<Secret<String>>, CliError> {
+    if check_key(file) && !Path::new(file).exists() {
+        return Err(CliError::Usage(
+            "-unseal-keys takes a file, not a key, which `ps` and the shell's history would show".into(),
+        ));
+    }
+    let keys = keys_in(&input::document(file)?);
+    if keys.is_empty() {
+        return Err(CliError::Usage(
+            "no unseal key was given; name a file that has them with -unseal-keys=FILE".into(),
+        ));
+    }
+    Ok(keys)
+}
+
 /// The keys in a file: one a line, or what `vault operator init` printed, as text or JSON.
 fn keys_in(text: &str) -> Vec<Secret<String>> {
     let owned = |key: &str| Secret::new(key.to_owned());
@@ -92,7 +106,8 @@ fn keys_in(text: &str) -> Vec<Secret<String>> {
         let list = lists.into_iter().find_map(Value::as_array);
         return list.into_iter().flatten().filter_map(Value::as_str).map(owned).collect();
     }
-    let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines =
+        || text.lines().filter_map(|line| line.split('#').next()).map(str::trim).filter(|line| !line.is_empty());
     let is_labelled = |line: &&str| line.to_ascii_lowercase().starts_with("unseal key");
     if lines().any(|line| is_labelled(&line)) {
         return lines().filter(is_labelled).map(owned).collect();
@@ -148,7 +163,7 @@ mod tests {
     fn keys_are_found_as_people_keep_them() {
         for (text, expected) in [
             ("a\r\n\r\n  b  \r\n", &["a", "b"][..]),
-            ("# production\na\n", &["a"]),
+            ("# production\na # Ann's\n", &["a"]),
             (
                 "Unseal Key 1: a\nUnseal Key 2: b\n\nInitial Root Token: x\n\nVault initialized",
                 &["Unseal Key 1: a", "Unseal Key 2: b"],

@@ -110,6 +110,10 @@ impl Reader<'_> {
                 _ => self.held(&there).into(),
             };
         }
+        // Vault stores defaults for OCSP also where it is off.
+        if body.get("ocsp_enabled") == Some(&Value::Bool(false)) {
+            body.retain(|name, _| !name.starts_with("ocsp_"));
+        }
         let has = |name: &str| body.get(name).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
         let is_open = has("allowed_policies_glob")
             || (!has("allowed_policies") && (has("disallowed_policies") || has("disallowed_policies_glob")));
