@@ -28,6 +28,9 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
         )?);
     }
     if let Some(path) = &config.cluster.secret_file {
+        if config.cluster.advertise.as_ref().is_none_or(|own| !config.cluster.peers.contains(own)) {
+            told.push("`cluster.peers` does not list this node: no start unless `--advertise` names its entry".into());
+        }
         match key_file::read(path) {
             Ok(Some(_)) => told.extend(files::open_to_others(path)),
             _ => told.push(format!(

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use keyward_model::SecretBytes;
+use keyward_model::{Secret, SecretBytes};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -17,6 +17,7 @@ use crate::core::app::{App, Worker};
 use crate::core::job::Stop;
 use crate::core::refusal::Refusal;
 use crate::peers::discovery::{Discovery, Stage, Standing};
+use crate::peers::token::JoinToken;
 use crate::peers::{guest, pending, waiting};
 
 /// Time between two looks at the peers, for the report of a node that waits.
@@ -98,12 +99,12 @@ async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Resu
     if !discovery.waits() {
         return Err("it was initialised meanwhile".into());
     }
+    let token = only_to_peers(&token, &discovery.others().collect::<Vec<_>>())?;
     discovery.set_stage(Stage::Joining);
     let (own, (sender, outcome)) = (Arc::clone(app), oneshot::channel());
     // Not a blocking task: a stop would wait for it, and a join may be cut off anywhere.
     let thread = std::thread::Builder::new().name("join".into()).spawn(move || {
-        let token = std::str::from_utf8(token.expose()).unwrap_or_default();
-        let joined = guest::join(&own.config, token, &**own.barrier.clock(), own.barrier.entropy());
+        let joined = guest::join(&own.config, token.expose(), &**own.barrier.clock(), own.barrier.entropy());
         drop(sender.send(joined.map_err(|error| error.to_string())));
     });
     let joined = match thread {
@@ -114,6 +115,18 @@ async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Resu
         discovery.set_stage(Stage::Empty);
     }
     joined
+}
+
+/// The token with the addresses of listed peers alone. WHY: any holder of the secret can bring one, and a node that joins tells
+/// its seal key to whom the token names.
+fn only_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<String>, String> {
+    let text = std::str::from_utf8(token.expose()).unwrap_or_default();
+    let mut token = JoinToken::parse(text).map_err(|error| error.to_string())?;
+    token.addresses.retain(|address| peers.contains(&address.as_str()));
+    if token.addresses.is_empty() {
+        return Err("the invitation names no node of cluster.peers".into());
+    }
+    token.text().map_err(|error| error.to_string())
 }
 
 /// Asks all other peers at once.
@@ -196,6 +209,8 @@ fn initialised(why: &str) -> Refusal {
 
 #[cfg(test)]
 mod tests {
+    use keyward_model::{Id, SeededEntropy, Timestamp};
+
     use super::*;
 
     fn verdict(peer: &str, stage: Stage, agrees: bool) -> Verdict {
@@ -210,6 +225,18 @@ mod tests {
                 assert_eq!(verdict(peer, stage, agrees) == Verdict::Free, stage == Stage::Empty && agrees, "{stage:?}");
             }
         }
+    }
+
+    #[test]
+    fn an_invitation_leads_only_to_listed_peers() {
+        let kept = |addresses: &[&str]| {
+            let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
+            let token = JoinToken::draw(Id::ZERO, [0; 32], addresses, Timestamp::MAX, None, &SeededEntropy::new(1));
+            let text = SecretBytes::new(token.text().unwrap().expose().clone().into_bytes());
+            only_to_peers(&text, &["a:1", "c:1"]).map(|text| JoinToken::parse(text.expose()).unwrap().addresses)
+        };
+        assert_eq!(kept(&["x:1", "c:1"]).unwrap(), ["c:1"]);
+        assert!(kept(&["x:1"]).is_err());
     }
 
     #[test]
