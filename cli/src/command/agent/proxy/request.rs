@@ -168,7 +168,7 @@ impl Exchange<'_> {
 
     fn is_revocation(&self) -> bool {
         !self.head.method.is_safe()
-            && (self.path.starts_with("auth/token/revoke") || self.path.starts_with("sys/leases/revoke"))
+            && ["auth/token/revoke", "sys/leases/revoke", "sys/revoke"].iter().any(|path| self.path.starts_with(path))
     }
 
     /// The answer of the cache, if it has one.
