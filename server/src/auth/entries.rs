@@ -15,6 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::text::refuse_misspelt;
 use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Engine, Guard, Told};
@@ -232,6 +233,7 @@ fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> 
 async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let (fields, mount, name) = (T::fields(), context.mount()?.id, one_name(context, name)?);
     context.params.check(&fields)?;
+    refuse_misspelt(context.params, &fields)?;
     let path = path::<T>(&name);
     let decide = |draft: &mut Draft<'_>| {
         let mut entry: T = get(draft, mount, &path)?.unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Texts that administrators and callers give: parameters, PEM files, patterns.
 
 use keyward_model::Secret;
-use keyward_wire::fields::Params;
+use keyward_wire::fields::{Field, Params};
 
 use crate::core::login::is_name;
 use crate::core::refusal::Refusal;
@@ -37,6 +37,21 @@ pub(super) fn set<T>(setting: &mut T, given: Option<impl Into<T>>) {
 /// The refusal of a setting that OpenBao has. To store it without effect would mislead.
 pub(super) fn unsupported(setting: &str, instead: &str) -> Refusal {
     Refusal::malformed(format!("Keyward does not support {setting}; {instead}"))
+}
+
+/// Unknown parameters are ignored, as in OpenBao. One that is nearly the name of a restriction is refused: without it, a role
+/// would admit more callers than its writer thinks.
+pub(super) fn refuse_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(), Refusal> {
+    let known = || fields.iter().map(Field::name);
+    let restricts =
+        |name: &&str| ["bound_", "allowed_", "required_", "audience"].iter().any(|part| name.contains(part));
+    for given in params.names().iter().filter(|given| known().all(|name| name != *given)) {
+        let is_near = |name: &&str| name.len().abs_diff(given.len()) <= 2 && strsim::osa_distance(name, given) <= 2;
+        if let Some(meant) = known().filter(restricts).find(is_near) {
+            return Err(Refusal::malformed(format!("unknown parameter {}: did you mean \"{meant}\"?", quoted(given))));
+        }
+    }
+    Ok(())
 }
 
 /// PEM without indentation, carriage returns and byte order marks.
@@ -76,6 +91,17 @@ mod tests {
             [] => text.is_empty(),
             [b'*', rest @ ..] => (0..=text.len()).any(|at| by_definition(rest, &text[at..])),
             [first, rest @ ..] => text.first() == Some(first) && by_definition(rest, &text[1..]),
+        }
+    }
+
+    #[test]
+    fn a_misspelt_restriction_is_refused() {
+        let fields = [Field::texts("bound_claims"), Field::texts("bound_claims_type"), Field::texts("token_ttl")];
+        for (query, fine) in
+            [("bound_claim=a", false), ("buond_claims=a", false), ("bound_claims=a", true), ("token_tl=1&name=a", true)]
+        {
+            let params = Params::from_query(query, keyward_wire::fields::Check::Handler);
+            assert_eq!(refuse_misspelt(&params, &fields).is_ok(), fine, "{query}");
         }
     }
 
