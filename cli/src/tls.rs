@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use keyward_model::Secret;
+use keyward_server::files::read_text;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
@@ -69,15 +71,19 @@ pub(crate) fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<Cl
     let unreadable = |path: &str, error: &dyn std::fmt::Display| {
         CliError::Local(format!("cannot use the client certificate in `{path}`: {error}"))
     };
-    let chain = CertificateDer::pem_file_iter(&identity.certificate)
-        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+    let text = |path: &str| read_text(Path::new(path)).map(Secret::new).map_err(|error| unreadable(path, &error));
+    let chain = CertificateDer::pem_slice_iter(text(&identity.certificate)?.expose().as_bytes())
+        .collect::<Result<Vec<_>, _>>()
         .map_err(|error| unreadable(&identity.certificate, &error))?;
-    let key = PrivateKeyDer::from_pem_file(&identity.key).map_err(|error| unreadable(&identity.key, &error))?;
+    let key = PrivateKeyDer::from_pem_slice(text(&identity.key)?.expose().as_bytes())
+        .map_err(|error| unreadable(&identity.key, &error))?;
     builder.with_client_auth_cert(chain, key).map_err(|error| unreadable(&identity.certificate, &error))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, CliError> {
-    fs::read(path).map_err(|error| CliError::file(path, "cannot read the authority", &error))
+    // A folder of authorities may have files that are no text.
+    let read = read_text(path).map(String::into_bytes).or_else(|_| fs::read(path));
+    read.map_err(|error| CliError::file(path, "cannot read the authority", &error))
 }
 
 /// All files of a folder, one after the other: what is no PEM is passed over when they are read.
