@@ -1,6 +1,7 @@
 //! `sys/import/<source>/items`: each item is compared, and put or removed in one command with its entry in the ledger.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -21,7 +22,9 @@ use crate::import::{Batch, Done, ITEMS_MAX, Outcome};
 use crate::system::mounts::import::planned;
 
 /// Items of one command. WHY so few: all other writes wait while it is decided.
-const ITEMS_PER_COMMAND: usize = 8;
+const ITEMS_PER_COMMAND: usize = 4;
+/// While others are served, an import rests as long as a command took, and at most this long.
+const REST_MAX: Duration = Duration::from_millis(6);
 /// Longest name of an item, in bytes.
 const NAME_BYTES_MAX: usize = 8192;
 /// Drops a command. No caller gets it.
@@ -69,9 +72,17 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<Answer, R
     let (keys, tables, facts) = (context.keys()?, context.worker.tables()?, context.facts().borrow().clone());
     let run = Run { context, keys, tables, ledger, mount, dry_run: batch.dry_run, facts };
     let mut done = Vec::with_capacity(batch.items.len());
+    let records = || context.worker.app.journal().head().0;
+    let mut seen = records();
     for items in batch.items.chunks(ITEMS_PER_COMMAND) {
         tokio::task::yield_now().await;
+        let began = Instant::now();
         done.append(&mut run.some(items).await?);
+        // More records than this command can have made are those of other requests.
+        let own = if run.dry_run { 0 } else { items.len() as u64 + 1 };
+        if std::mem::replace(&mut seen, records()) + own < seen {
+            tokio::time::sleep(began.elapsed().min(REST_MAX)).await;
+        }
     }
     Ok(Answer::data(&json!({ "items": done })))
 }
