@@ -17,8 +17,7 @@ const SAME: [&[&str]; 10] = [
 ];
 
 /// Commands of `vault` and `bao` that have no counterpart here.
-const ELSEWHERE: [&str; 15] = [
-    "agent",
+const ELSEWHERE: [&str; 14] = [
     "debug",
     "events",
     "hcp",
@@ -111,7 +110,7 @@ mod tests {
             ("renew", "did you mean `keyward token renew`?"),
             ("help kv", "did you mean `keyward --help`?"),
             ("kv help", "did you mean `keyward kv --help`?"),
-            ("agent", "`vault` has `agent`, Keyward does not"),
+            ("proxy", "`vault` has `proxy`, Keyward does not"),
         ] {
             let arguments: Vec<_> = std::iter::once("keyward").chain(line.split(' ')).map(str::to_owned).collect();
             let mut error = parse(&normalise(arguments.clone())).unwrap_err();

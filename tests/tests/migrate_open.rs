@@ -213,7 +213,7 @@ fn a_later_snapshot_brings_what_changed_there_and_leaves_what_changed_here() {
     ours.with_token(&revoked).get("vault-secret/data/same").expect(403);
 
     open(address, &ours, &first, &keys, &[]).fails("a later snapshot of this Vault was opened here");
-    let overwrite = ["-overwrite=vault-secret/both", "-overwrite=vault-secret/removed-and-changed", "-root-tokens"];
+    let overwrite = ["-replace=vault-secret/both", "-replace=vault-secret/removed-and-changed", "-root-tokens"];
     open(address, &ours, &second, &keys, &overwrite).succeeds();
     let mut old_root = cluster.client(cluster.others(&[follower])[0]).with_token(&vault.root);
     let now =
@@ -239,7 +239,7 @@ fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
     }
     ours.post("identity/entity", &json!({ "name": "ann" })).expect(200);
 
-    open(address, &ours, &vault.data(), &key, &["-overwrite=sys/"]).fails("that exist here: admin");
+    open(address, &ours, &vault.data(), &key, &["-replace=sys/"]).fails("that exist here: admin");
     let names = ["-policy=app=app", "-policy=admin=old-admin"];
     open(address, &ours, &vault.data(), &key, &names).fails("entity name is already in use").fails("-partial");
     ours.get("auth/userpass/users/ann").expect(404);
@@ -264,7 +264,7 @@ fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
     assert_eq!(ours.list("old").json()["data"]["keys"], json!(["b"]));
     log_in(&ours).expect(403);
     ours.with_token(here["client_token"].as_str().unwrap()).get("old/b").expect(403);
-    open(address, &ours, &vault.data(), &key, &["-overwrite=old/data/b"]).fails("nothing is called `old/data/b`");
+    open(address, &ours, &vault.data(), &key, &["-replace=old/data/b"]).fails("nothing is called `old/data/b`");
 }
 
 #[test]

@@ -71,7 +71,7 @@ pub(crate) struct Open {
     policy: Vec<String>,
     /// Replace what was made or changed here at this path, or with a `/` at its end below it
     #[arg(long, value_name = "PATH")]
-    overwrite: Vec<String>,
+    replace: Vec<String>,
     /// Bring root tokens, too; only a root token may
     #[arg(long)]
     root_tokens: bool,
@@ -101,7 +101,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let is_new = client.get("sys/init", &[])?.is_some_and(|answer| answer.body["initialized"] == json!(false));
     let snapshot = unlock::open(session, open)?;
-    let mut sender = Sender::new((!is_new).then_some(client), &snapshot, &open.overwrite)?;
+    let mut sender = Sender::new((!is_new).then_some(client), &snapshot, &open.replace)?;
     let known = sender.known()?;
     check(&snapshot, &known, open)?;
 
@@ -110,7 +110,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     while !names.settle(&pass::clashes(&sender, &Reader::new(&snapshot, &names, open, now))?)? {}
     let reader = Reader::new(&snapshot, &names, open, now);
     let (plan, mut planned) = Plan::make(session, &sender, &reader)?;
-    sender.check_overwrite()?;
+    sender.check_replace()?;
     let mut strangers = pass::strangers(&sender, &reader)?;
     if strangers.remove("default") {
         planned.warn("sys/policies/acl/default", "it was changed here, and imported tokens get what it allows".into());

@@ -144,7 +144,7 @@ impl Names {
         }
         if clashes.iter().any(|clash| matches!(clash, Clash::Policy(_))) {
             lines.push(
-                "-policy=NAME=NAME uses the policy that is here; -overwrite=sys/policies/acl/NAME replaces it".into(),
+                "-policy=NAME=NAME uses the policy that is here; -replace=sys/policies/acl/NAME replaces it".into(),
             );
         }
         Err(CliError::Server(format!(

@@ -66,7 +66,7 @@ impl Topic {
             Self::Outdated => {
                 ("outdated", "Its change cannot be kept here, so it is still as an earlier snapshot had it:")
             }
-            Self::Conflict => ("conflict", "Stays as it is here, unless -overwrite=PATH names it:"),
+            Self::Conflict => ("conflict", "Stays as it is here, unless -replace=PATH names it:"),
         }
     }
 }

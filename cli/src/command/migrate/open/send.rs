@@ -24,8 +24,8 @@ pub(super) struct Sender<'a> {
     client: Option<Client>,
     /// `sys/import/<source>`.
     path: String,
-    /// The paths of `-overwrite`, each with whether it has named anything.
-    overwrite: Vec<(&'a str, Cell<bool>)>,
+    /// The paths of `-replace`, each with whether it has named anything.
+    replace: Vec<(&'a str, Cell<bool>)>,
     /// Whether the server only says what would happen.
     pub(super) dry_run: bool,
 }
@@ -80,12 +80,12 @@ impl Queue {
 impl<'a> Sender<'a> {
     /// # Errors
     /// The snapshot does not say of which cluster it is.
-    pub(super) fn new(client: Option<Client>, snapshot: &Snapshot, overwrite: &'a [String]) -> Result<Self, CliError> {
+    pub(super) fn new(client: Option<Client>, snapshot: &Snapshot, replace: &'a [String]) -> Result<Self, CliError> {
         let system = snapshot.mounts().iter().filter(|mount| mount.kind == "system").map(|mount| &mount.uuid);
         let source = [&snapshot.about().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
         let source = source.ok_or(CliError::Local("the snapshot has no id of its cluster".into()))?;
-        let overwrite = overwrite.iter().map(|path| (path.trim_start_matches('/'), Cell::new(false))).collect();
-        Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), overwrite, dry_run: true })
+        let replace = replace.iter().map(|path| (path.trim_start_matches('/'), Cell::new(false))).collect();
+        Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), replace, dry_run: true })
     }
 
     /// The server is initialised by now.
@@ -117,11 +117,11 @@ impl<'a> Sender<'a> {
     /// After the first pass.
     ///
     /// # Errors
-    /// A path of `-overwrite` has named nothing.
-    pub(super) fn check_overwrite(&self) -> Result<(), CliError> {
-        let Some((path, _)) = self.overwrite.iter().find(|(_, named)| !named.get()) else { return Ok(()) };
+    /// A path of `-replace` has named nothing.
+    pub(super) fn check_replace(&self) -> Result<(), CliError> {
+        let Some((path, _)) = self.replace.iter().find(|(_, named)| !named.get()) else { return Ok(()) };
         Err(CliError::Usage(format!(
-            "-overwrite: nothing is called `{path}`; give a path as the list shows it, that of a secret without `data/`"
+            "-replace: nothing is called `{path}`; give a path as the list shows it, that of a secret without `data/`"
         )))
     }
 
@@ -204,7 +204,7 @@ impl<'a> Sender<'a> {
         let is_meant = |path: &str| shown == path || (path.ends_with('/') && shown.starts_with(path));
         let content = if let State::Comes { content, .. } = &thing.state { Some(content) } else { None };
         let mut overwrite = false;
-        for (_, named) in self.overwrite.iter().filter(|(path, _)| is_meant(path)) {
+        for (_, named) in self.replace.iter().filter(|(path, _)| is_meant(path)) {
             named.set(true);
             overwrite = true;
         }
