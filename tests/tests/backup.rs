@@ -295,6 +295,24 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
     assert!(!old.keyward("operator seals list").unwrap().contains("previous"));
 }
 
+/// With its first join token a node gets an address in Raft. That changes the members, and leaves it the only one.
+#[test]
+fn a_single_node_is_never_told_that_it_is_one_of_several() {
+    // The change is over within a millisecond or two: one node alone would mostly miss it.
+    for _ in 0..12 {
+        let folder = TempDir::new().unwrap();
+        let (node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+        let (mut operator, mut client, began) = (node.client(), node.client(), Instant::now());
+        std::thread::scope(|scope| {
+            scope.spawn(|| drop(operator.post("sys/cluster/join-token", &json!({})).expect(200)));
+            while !node.server.stderr().contains("the members changed") {
+                assert!(began.elapsed() < SETTLE_MAX);
+                says(&client.post("sys/storage/raft/snapshot", &json!({})).expect(400).text(), &["not a backup"]);
+            }
+        });
+    }
+}
+
 #[test]
 fn tokens_go_on_or_end_and_no_store_is_called_before_resume() {
     let (folder, store) = (TempDir::new().unwrap(), Server::dev());

@@ -121,13 +121,17 @@ fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
              restore into a node with an empty data folder, or bring back single secrets with `keyward operator restore -path=PATH`",
         ));
     }
+    // WHY not `is_alone`: that is false while a single node changes its own address.
     let node = worker.app.barrier.node();
-    if !node.is_alone() || node.members().len() != 1 {
+    if !node.members().iter().map(|member| member.node).eq([node.status().node_id]) {
         return Err(Refusal::malformed(
             "this node is one of several, and a whole backup is restored into a single node; nothing was changed\n\
              start a node with an empty data folder, run `keyward operator restore` there, and let new nodes join it; \
              or bring back single secrets with `keyward operator restore -path=PATH`",
         ));
+    }
+    if !node.leadership().borrow().leads {
+        return Err(Refusal::Unavailable("this node does not lead yet; nothing was changed".into()));
     }
     Ok(())
 }
