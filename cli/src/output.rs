@@ -130,6 +130,27 @@ impl Output {
         }
     }
 
+    /// The first member of a document for programs, ahead of the work that gives the others. [`Output::end_document`] follows.
+    ///
+    /// # Errors
+    /// The output cannot be written.
+    pub(crate) fn begin_document(&mut self, name: &str, value: &Value) -> Done {
+        let text = self.rendered(&json!({ name: value }))?;
+        match self.format {
+            Format::Yaml => self.text(&text),
+            Format::Json | Format::Table => self.text(&format!("{},\n", text.strip_suffix("\n}\n").unwrap_or(&text))),
+        }
+    }
+
+    /// The other members of a document that was begun; at least one.
+    ///
+    /// # Errors
+    /// The output cannot be written.
+    pub(crate) fn end_document(&mut self, others: &Value) -> Done {
+        let text = self.rendered(others)?;
+        self.text(text.strip_prefix("{\n").unwrap_or(&text))
+    }
+
     /// A document for programs, `facts` for people: each on a line of its own behind its name. `-field` takes the names of both.
     ///
     /// # Errors
@@ -222,15 +243,16 @@ impl Output {
     }
 
     fn serialise(&mut self, document: &Value) -> Done {
+        let text = self.rendered(document)?;
+        self.text(&text)
+    }
+
+    fn rendered(&self, document: &Value) -> io::Result<String> {
         let document = sorted(document);
         match self.format {
-            Format::Yaml => self.out.write_all(yaml::render(&document).as_bytes())?,
-            Format::Json | Format::Table => {
-                serde_json::to_writer_pretty(&mut self.out, &document).map_err(io::Error::from)?;
-                writeln!(self.out)?;
-            }
+            Format::Yaml => Ok(yaml::render(&document)),
+            Format::Json | Format::Table => Ok(serde_json::to_string_pretty(&document)? + "\n"),
         }
-        Ok(self.out.flush()?)
     }
 
     fn pairs(&mut self, document: &Value) -> Done {
@@ -377,6 +399,10 @@ mod tests {
     }
 
     fn rendered(format: Format, field: Option<&str>, sink: Sink, body: &Value) -> (Result<(), CliError>, String) {
+        written(format, field, sink, |output| output.envelope(body, &body["data"]))
+    }
+
+    fn written(format: Format, field: Option<&str>, sink: Sink, write: impl Fn(&mut Output) -> Done) -> (Done, String) {
         let out = Shared::default();
         let mut output = Output {
             format,
@@ -386,7 +412,7 @@ mod tests {
             out_sink: sink,
             err_sink: Sink::Pipe,
         };
-        let done = output.envelope(body, &body["data"]);
+        let done = write(&mut output);
         let text = String::from_utf8(out.0.lock().unwrap().clone()).unwrap();
         (done, text)
     }
@@ -402,6 +428,17 @@ mod tests {
         assert!(rendered(Format::Json, None, Sink::Pipe, &body).1.contains("\"port\": 5432"));
         assert!(rendered(Format::Yaml, None, Sink::Pipe, &body).1.contains("  port: 5432\n"));
         assert!(rendered(Format::Table, Some("absent"), Sink::Pipe, &body).0.is_err());
+    }
+
+    #[test]
+    fn a_document_in_two_parts_is_the_same_document() {
+        let (first, others) = (json!({ "keys": ["{\n", "\n}\n"] }), json!({ "b": {}, "c": { "d": 1 } }));
+        let whole = json!({ "a": first, "b": others["b"], "c": others["c"] });
+        for format in [Format::Json, Format::Yaml] {
+            let in_parts = |output: &mut Output| output.begin_document("a", &first).and(output.end_document(&others));
+            let at_once = |output: &mut Output| output.document(&whole);
+            assert_eq!(written(format, None, Sink::Pipe, in_parts).1, written(format, None, Sink::Pipe, at_once).1);
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -280,9 +280,16 @@ fn a_folder_is_opened_and_a_run_that_was_killed_goes_on() {
     large.iter().for_each(|value| write(&mut theirs, "secret/data/large", value));
     vault.stop();
 
-    let keyward = Server::dev();
-    let mut ours = keyward.client();
-    let mut cut = begin(&keyward.address, &ours, &vault.data(), &vault.keys[0], &[]);
+    let folder = tempfile::tempdir().unwrap();
+    let keyward = Server::durable(folder.path());
+    let nobody = keyward.client();
+    open(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-field=complete"]).fails("operator init");
+    // The root token is out before the secrets go in: a kill does not lose it.
+    let mut cut = begin(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-format=json"]);
+    let mut lines = BufReader::new(cut.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let root = lines.find(|line| line.contains("root_token") || line.contains("complete")).unwrap();
+    assert!(root.contains("root_token"), "the keys come after the result");
+    let mut ours = nobody.with_token(root.split('"').nth(3).unwrap());
     suite::wait_for("some secrets are here", WAIT_MAX, || {
         (ours.list("secret/metadata/many").status == 200).then_some(())
     });

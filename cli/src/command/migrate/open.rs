@@ -100,6 +100,13 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     }
     let client = session.client()?.plain();
     let is_new = client.get("sys/init", &[])?.is_some_and(|answer| answer.body["initialized"] == json!(false));
+    if is_new && !open.dry_run && session.output.field().is_some() {
+        return Err(CliError::Usage(
+            "the server is not initialised, and -field would hide its keys and its root token; nothing was changed\n\
+             leave -field out, or run `keyward operator init` first"
+                .into(),
+        ));
+    }
     let snapshot = unlock::open(session, open)?;
     let mut sender = Sender::new((!is_new).then_some(client), &snapshot, &open.replace)?;
     let known = sender.known()?;
@@ -131,11 +138,11 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         return Err(CliError::Usage("nothing was changed".into()));
     }
 
-    let (began, mut made) = (Instant::now(), Value::Null);
+    let (began, mut keys_are_shown) = (Instant::now(), false);
     let mut done = planned.again();
     let result = (|| {
         if is_new {
-            let root = init::and_unseal(session, is_table, &mut made)?;
+            let root = init::and_unseal(session, &mut keys_are_shown)?;
             sender.connect(session.client_with(Some(root))?.plain());
         }
         let token_key = snapshot.token_hmac_key()?.map(Hidden);
@@ -146,10 +153,15 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     session.output.progress("");
     if is_table && result.is_ok() {
         session.output.text(&done.conclusion(&planned, began.elapsed()))?;
-    } else if !is_table && (result.is_ok() || !made.is_null()) {
+    } else if !is_table && (result.is_ok() || keys_are_shown) {
         let mut document = done.document(&snapshot, false);
-        (document["complete"], document["init"]) = (result.is_ok().into(), made);
-        session.output.document(&document)?;
+        document["complete"] = result.is_ok().into();
+        if keys_are_shown {
+            session.output.end_document(&document)?;
+        } else {
+            document["init"] = Value::Null;
+            session.output.document(&document)?;
+        }
     }
     if result.is_err() {
         session.output.hint("a part may have come over; the same command goes on from there");

@@ -57,18 +57,20 @@ fn status(session: &mut Session) -> Result<(), CliError> {
 }
 
 /// Initialises a server as the command does without flags, unseals it, and gives the root token. What is never shown again goes
-/// into `made` as soon as it exists, and with `show` also to the output.
+/// to the output as soon as it exists: for programs as the member `init` of a document, which the caller ends if `is_shown`.
 ///
 /// # Errors
 /// Refused.
-pub(crate) fn and_unseal(session: &mut Session, show: bool, made: &mut Value) -> Result<Secret<String>, CliError> {
+pub(crate) fn and_unseal(session: &mut Session, is_shown: &mut bool) -> Result<Secret<String>, CliError> {
     let client = session.client_with(None)?;
-    let (asked, answer) = make_keys(&client, &Init::default())?;
-    *made = answer;
-    if show {
-        session.output.text(&format!("{}\n", shown(made)))?;
+    let (asked, made) = make_keys(&client, &Init::default())?;
+    if session.output.format() == Format::Table {
+        session.output.text(&format!("{}\n", shown(&made)))?;
         session.output.hint("Keep all of that: it is not shown again.");
+    } else {
+        session.output.begin_document("init", &made)?;
     }
+    *is_shown = true;
     let mut keys = made["keys_base64"].as_array().into_iter().flatten().chain(asked.get("passphrase"));
     while client.get("sys/seal-status", &[])?.is_some_and(|status| status.body["sealed"] == json!(true))
         && let Some(key) = keys.next()
