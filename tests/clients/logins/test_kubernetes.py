@@ -1,10 +1,12 @@
 """Log-ins of service accounts, against a real API server with etcd."""
 
+import json
 import pathlib
 import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
+import hvac
 import jwt
 from cryptography.hazmat.primitives.asymmetric import rsa
 from external_secrets import reconcile
@@ -130,6 +132,33 @@ class Kubernetes(Case):
         api("DELETE", "/api/v1/namespaces/shop/serviceaccounts/web-old")
         wait_for(lambda: not self.login(deleted))
         self.denied(deleted, "does not accept the token")
+
+    def test_a_pod_logs_in_where_the_storage_of_its_vault_was_opened(self):
+        data, address = FOLDER / "vault", f"127.0.0.1:{port()}"
+        listener = {"tcp": {"address": address, "tls_disable": True}}
+        config = {"storage": {"file": {"path": str(data)}}, "listener": listener, "disable_mlock": True}
+        process = Process(program("vault", "KEYWARD_VAULT"), "server", f"-config={file(json.dumps(config))}")
+        vault = hvac.Client(f"http://{address}")
+        made = wait_for(lambda: vault.sys.initialize(1, 1))
+        vault.token = made["root_token"]
+        vault.sys.submit_unseal_key(made["keys"][0])
+        wait_for(lambda: vault.sys.enable_auth_method("kubernetes", path="pods"))
+        methods, token = vault.auth.kubernetes, account()
+        methods.configure(HOST, CA.pem, self.reviewer, mount_point="pods")
+        methods.create_role("web", ["web"], ["shop"], audience="keyward", policies=["pod"], mount_point="pods")
+        vault.sys.create_or_update_acl_policy("pod", 'path "secret/data/app" { capabilities = ["read"] }')
+        before = methods.login("web", token, mount_point="pods")["auth"]
+        process.terminate()
+        process.wait()
+
+        keys = f"-unseal-keys={file(made['keys'][0])}"
+        self.node.run(KEYWARD, "migrate", "open", keys, str(data), VAULT_TOKEN=self.node.root.token)
+        after = self.node.client().auth.kubernetes.login("web", token, mount_point="pods")["auth"]
+        self.assertEqual(after["entity_id"], before["entity_id"])
+        self.assertTrue(self.reads(before["client_token"]) and self.reads(after["client_token"]))
+        self.assertTrue(self.node.call("POST", "auth/token/renew-self", token=before["client_token"]).ok)
+        self.at = "auth/pods"
+        self.denied(account("db"), 'the service account "db"')
 
     def test_external_secrets(self):
         self.node.write(f"{self.at}/role/web", token_policies="external-secrets")
