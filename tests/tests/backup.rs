@@ -286,9 +286,11 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
     }
 
     // In place, and on a node that has opened its port for others.
-    old.keyward("operator join-token").unwrap();
+    let void = old.keyward("operator join-token").unwrap();
     put(&mut old.client(), "kept", "later");
     old.keyward("operator raft snapshot restore rekeyed.snap").unwrap();
+    let late = old.typing("server --join - --data late --listen 127.0.0.1:0 --plain", void.lines().next().unwrap());
+    says(&late.unwrap_err(), &["make a new join token"]);
     old.keyward("operator join-token").unwrap();
     old.crash();
     assert_eq!((old.kept(), seals(&old)), (json!("old"), both));
@@ -402,6 +404,7 @@ fn bad_backups_and_a_kill_change_nothing() {
     }
     says(&new.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["a key file"]);
     says(&old.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["initialized"]);
+    says(&old.keyward("operator restore a.snap").unwrap_err(), &["operator raft snapshot restore"]);
     assert!(old.server.seal_status()["paused"].is_null() && !new.data.join("seal/key").exists());
 
     let staged = new.data.join("state/restore");

@@ -83,7 +83,7 @@ impl Refusal {
                 "what was given does not open this server; the shares given so far are forgotten".into(),
                 vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
             ),
-            400 if said.contains("already initialized") => (
+            400 if said.contains("already initialized") && !path.starts_with("sys/restore") => (
                 "the server is initialised already; its keys and its root token were shown then".into(),
                 vec![
                     "log in: `keyward login`".into(),

@@ -424,6 +424,9 @@ fn explain(error: &io::Error) -> String {
             Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYet | Bad::NotValidYetContext { .. },
         )) => "its certificate is not good by this machine's clock: compare the clocks of the machines".into(),
         Some(rustls::Error::InvalidMessage(_)) => "no node port answers there (is it the port of the API?)".into(),
+        None if error.kind() == io::ErrorKind::UnexpectedEof => {
+            "it ended the connection; if it was restored from a backup since, make a new join token".into()
+        }
         _ => error.to_string(),
     }
 }

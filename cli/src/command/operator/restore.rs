@@ -147,7 +147,7 @@ fn report(done: &Value, revoked: bool, began: Instant) -> String {
     ];
     lines.push(match (revoked, done["root_token"].as_str()) {
         (false, _) => "Tokens and leases go on as of the backup: tokens that were revoked since then work again.\n\
-                       Revoke those again; a restore with -revoke-tokens ends all tokens."
+                       Revoke those again; `operator restore -revoke-tokens` into an empty node ends all tokens."
             .to_owned(),
         (true, Some(token)) => format!("All tokens are revoked. The new root token is not shown again: {token}"),
         (true, None) => "All tokens are revoked. For a root token: keyward operator generate-root".to_owned(),

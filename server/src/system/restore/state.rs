@@ -118,7 +118,8 @@ fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
     if target == Target::Uninitialised && seal::installation(worker.reader())?.is_some() {
         return Err(Refusal::malformed(
             "this node is already initialized; nothing was changed\n\
-             restore into a node with an empty data folder, or bring back single secrets with `keyward operator restore -path=PATH`",
+             restore into a node with an empty data folder, or bring back single secrets with `keyward operator restore -path=PATH`\n\
+             to replace all data of a single node: `keyward operator raft snapshot restore FILE`",
         ));
     }
     // WHY not `is_alone`: that is false while a single node changes its own address.
