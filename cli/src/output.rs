@@ -130,6 +130,17 @@ impl Output {
         }
     }
 
+    /// Before a command changes anything: that the asked-for field is in a document like the one that it will write.
+    ///
+    /// # Errors
+    /// It is not.
+    pub(crate) fn check_field(&self, like: &Value) -> Done {
+        let Some(field) = self.field().filter(|field| like.get(field).is_none()) else { return Ok(()) };
+        let names: Vec<_> = like.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+        let names = names.join(", ");
+        Err(CliError::Usage(format!("there is no field `{field}`; nothing was changed\nthe fields are: {names}")))
+    }
+
     /// The first member of a document for programs, ahead of the work that gives the others. [`Output::end_document`] follows.
     ///
     /// # Errors

@@ -239,6 +239,20 @@ fn a_first_start_is_guided_and_what_was_kept_is_there_after_the_next() {
 }
 
 #[test]
+fn keys_that_nobody_could_see_are_not_lost_in_silence() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
+    let said = |output: Output| String::from_utf8(output.stderr).unwrap();
+    assert!(said(run(home, &["operator", "init", "-field=token"], "")).contains("root_token"));
+    assert_eq!(run(home, &["operator", "init", "-status"], "").status.code(), Some(2));
+    let (reader, closed) = std::io::pipe().unwrap();
+    drop(reader);
+    let lost = said(keyward(home).args(["operator", "init", "-format=json"]).stdout(closed).output().unwrap());
+    assert!(lost.contains("broken pipe") && lost.contains("empty its data folder"), "{lost}");
+}
+
+#[test]
 fn the_first_steps_with_a_passphrase_are_those_that_are_needed() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

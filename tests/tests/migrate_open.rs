@@ -295,6 +295,8 @@ fn a_folder_is_opened_and_a_run_that_was_killed_goes_on() {
     });
     cut.kill().unwrap();
     cut.wait().unwrap();
+    open(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &[]).fails("its output has the root token");
+    open(&keyward.address, &ours, &vault.data(), &vault.keys[0], &["-field=count"]).fails("nothing was changed");
     let report = open(&keyward.address, &ours, &vault.data(), &vault.keys[0], &["-format=json"]).succeeds().json();
     assert_eq!(report["counts"]["kv2_secrets"]["there"], SECRETS + 1);
     assert!(report["counts"]["kv2_secrets"]["same"].as_u64() > Some(0), "{report}");

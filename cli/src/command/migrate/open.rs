@@ -32,7 +32,7 @@ use keyward_model::Clock as _;
 use keyward_server::clock::SystemClock;
 use keyward_server::import::{Begin, Hidden, Known, Source};
 use keyward_snapshot::Snapshot;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::names::Names;
 use self::pass::Plan;
@@ -133,6 +133,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     if open.dry_run {
         return if is_table { Ok(()) } else { session.output.document(&planned.document(&snapshot, true)) };
     }
+    session.output.check_field(&planned.document(&snapshot, false))?;
     let question = if is_new { "Initialise the server, and open it there? [y/N]" } else { "Open it here? [y/N]" };
     if !open.yes && planned.changes_anything() && input::is_attended() && !input::says_yes(question)? {
         return Err(CliError::Usage("nothing was changed".into()));
@@ -140,9 +141,12 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
 
     let (began, mut keys_are_shown) = (Instant::now(), false);
     let mut done = planned.again();
+    let root = is_new.then(|| init::and_unseal(session, &mut keys_are_shown)).transpose();
+    if is_new && !keys_are_shown {
+        return root.map(drop);
+    }
     let result = (|| {
-        if is_new {
-            let root = init::and_unseal(session, &mut keys_are_shown)?;
+        if let Some(root) = root? {
             sender.connect(session.client_with(Some(root))?.plain());
         }
         let token_key = snapshot.token_hmac_key()?.map(Hidden);
@@ -157,14 +161,17 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         let mut document = done.document(&snapshot, false);
         document["complete"] = result.is_ok().into();
         if keys_are_shown {
+            document.as_object_mut().map(|members| members.remove("init"));
             session.output.end_document(&document)?;
         } else {
-            document["init"] = Value::Null;
             session.output.document(&document)?;
         }
     }
     if result.is_err() {
         session.output.hint("a part may have come over; the same command goes on from there");
+        if keys_are_shown {
+            session.output.hint("it needs the root token in the output of this run: keep that output");
+        }
     }
     result?;
     if done.needs_attention(&planned) { Err(CliError::Quiet(DIFFERENT)) } else { Ok(()) }

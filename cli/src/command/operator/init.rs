@@ -65,10 +65,10 @@ pub(crate) fn and_unseal(session: &mut Session, is_shown: &mut bool) -> Result<S
     let client = session.client_with(None)?;
     let (asked, made) = make_keys(&client, &Init::default())?;
     if session.output.format() == Format::Table {
-        session.output.text(&format!("{}\n", shown(&made)))?;
+        session.output.text(&format!("{}\n", shown(&made))).map_err(keys_are_lost)?;
         session.output.hint("Keep all of that: it is not shown again.");
     } else {
-        session.output.begin_document("init", &made)?;
+        session.output.begin_document("init", &made).map_err(keys_are_lost)?;
     }
     *is_shown = true;
     let mut keys = made["keys_base64"].as_array().into_iter().flatten().chain(asked.get("passphrase"));
@@ -119,12 +119,16 @@ fn shown(answer: &Value) -> String {
 }
 
 fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
+    let mut like =
+        json!({ "root_token": "", "keys": [], "keys_base64": [], "recovery_keys": [], "recovery_keys_base64": [] });
+    add_names_of_vault(&mut like, &Value::Null);
+    session.output.check_field(&like)?;
     let (asked, mut answer) = make_keys(&session.client_with(None)?, arguments)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         add_names_of_vault(&mut answer, &asked);
-        return session.output.document(&answer);
+        return session.output.document(&answer).map_err(keys_are_lost);
     }
-    session.output.text(&shown(&answer))?;
+    session.output.text(&shown(&answer)).map_err(keys_are_lost)?;
     if answer["keys_base64"].as_array().is_none_or(Vec::is_empty) {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
@@ -139,6 +143,18 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
         ));
     }
     Ok(())
+}
+
+/// The keys exist and could not be shown. WHY not the error of the output: a closed pipe ends other commands in silence.
+fn keys_are_lost(error: CliError) -> CliError {
+    let why = match error {
+        CliError::Output(error) => error.kind().to_string(),
+        other => other.explain().trim_start_matches("error: ").trim_end().to_owned(),
+    };
+    CliError::Server(format!(
+        "the server is initialised, but its keys and its root token could not be written: {why}\n\
+         nobody can get them again; the server holds no data yet: stop it, empty its data folder, and begin again"
+    ))
 }
 
 impl Init {

@@ -220,6 +220,8 @@ impl Report {
                 "taken": about.taken.map(|taken| taken.rfc3339()),
             },
             "dry_run": dry_run,
+            "complete": true,
+            "init": null,
             "counts": counts,
             "remarks": self.general.iter().chain(&self.remarks).map(remark).collect::<Vec<_>>(),
         })

@@ -108,7 +108,8 @@ impl<'a> Sender<'a> {
             Err(CliError::Refused(refusal)) if refusal.status == 404 => Err(unknown()),
             Err(CliError::Refused(refusal)) if refusal.status == 403 => Err(CliError::Server(format!(
                 "{address} refuses: the token is missing, has ended, or may not open snapshots; nothing was changed\n\
-                 log in with `keyward login`; the token needs: path \"sys/import/*\" {{ capabilities = [\"read\", \"update\", \"sudo\"] }}"
+                 log in with `keyward login`; the token needs: path \"sys/import/*\" {{ capabilities = [\"read\", \"update\", \"sudo\"] }}\n\
+                 if an earlier run initialised this server, its output has the root token"
             ))),
             Err(error) => Err(error),
         }
