@@ -161,10 +161,12 @@ fn a_node_whose_end_was_cut_off_does_not_go_on() {
     let file = newest(&folder);
     let text = std::fs::read_to_string(&file).unwrap();
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
-    std::fs::write(&file, lines[..lines.len() - 6].concat()).unwrap();
-    // It may have to hear of the head first: then it comes up, and ends by itself as soon as its state says so.
+    std::fs::write(&file, lines[..lines.len() - 2].concat()).unwrap();
+    // It may have to hear of the head first: then it comes up, and ends by itself as soon as its state says so. By then its new
+    // records may have passed that head, and must not take its place.
     let told = cluster.try_restart(victim).map_or_else(|told| told, |()| cluster.await_end(victim));
-    assert!(told.contains("its end was cut off") && told.contains("incarnation"), "{told}");
+    let is_found = told.contains("its end was cut off") || told.contains("has another record");
+    assert!(is_found && told.contains("incarnation"), "{told}");
 
     // With its files put back it goes on.
     std::fs::write(&file, &text).unwrap();

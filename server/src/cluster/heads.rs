@@ -34,6 +34,8 @@ const EVERY: Duration = Duration::from_secs(5);
 const RECORDS_MAX: u64 = 1000;
 /// Pause after the leader did not take one.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// Time for the state to catch up before the first one.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 /// Time for the last one before a stop.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
@@ -151,7 +153,7 @@ pub async fn turn(worker: &Worker, progress: &mut Progress) {
     if !due || progress.not_before.is_some_and(|until| now < until) {
         return;
     }
-    match give(worker).await {
+    match give(worker, progress).await {
         Ok(Some(seq)) => progress.given = Some((seq, now)),
         Ok(None) => {}
         Err(NotTaken::Refused(_)) => progress.not_before = Some(now + AGAIN_AFTER),
@@ -198,7 +200,7 @@ pub async fn last(worker: &Worker) {
     let mut leadership = node.leadership();
     let given = timeout(LAST_WAIT, async {
         drop(leadership.wait_for(|now| now.leads || now.leader.is_some()).await);
-        give(worker).await
+        give(worker, &mut Progress::default()).await
     });
     match given.await {
         Ok(Ok(_)) => {}
@@ -207,13 +209,21 @@ pub async fn last(worker: &Worker) {
     }
 }
 
-/// Signs the head and has the leader keep it; `None` if there is no record yet or nobody leads.
-async fn give(worker: &Worker) -> Result<Option<u64>, NotTaken> {
+/// Signs the head and has the leader keep it; `None` if there is no record yet, nobody leads, or the node stops.
+async fn give(worker: &Worker, progress: &mut Progress) -> Result<Option<u64>, NotTaken> {
     let (app, node) = (&worker.app, worker.app.barrier.node());
     let seen = *node.leadership().borrow();
     let here = seen.leads || node.is_alone();
     if (here && app.barrier.is_sealed()) || (!here && seen.leader.is_none()) {
         return Ok(None);
+    }
+    // WHY: the state of a node that has just started may lack its last head. A stream that was cut off and has grown past that
+    // head would take its place unnoticed.
+    if progress.given.is_none() {
+        timeout(CATCH_UP_WAIT, node.read_point()).await.ok().and_then(Result::ok).ok_or(Refusal::NotLeader)?;
+        if check_newest(worker, progress).is_err() {
+            return Ok(None);
+        }
     }
     let unreadable = |error: JournalError| Refusal::internal(error.to_string());
     let Some(head) = app.journal().signed_head().map_err(unreadable)? else { return Ok(None) };

@@ -57,6 +57,18 @@ fn heads_only_go_forward_and_only_their_node_moves_them() {
 }
 
 #[test]
+fn a_node_compares_its_stream_before_it_gives_a_head() {
+    on_a_node(async |worker, _| {
+        let node = worker.app.cluster.node();
+        let (_, remembered) = stream(node, 1, 1, 1000);
+        assert_eq!(remembered.stream, worker.app.journal().stream());
+        assert_eq!(given(worker, node, &remembered).await, Ok(()));
+        assert_eq!(give(worker, &mut Progress::default()).await, Ok(None));
+        assert!(worker.app.failure.happened());
+    });
+}
+
+#[test]
 fn heads_are_bounded() {
     on_a_node(async |worker, clock| {
         for number in 0..HEADS_MAX + 3 {
