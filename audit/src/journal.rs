@@ -97,6 +97,7 @@ pub struct Journal {
     flusher: Option<JoinHandle<()>>,
     node: Id,
     cut: Option<Cut>,
+    opened_at: u64,
     unfinished: Vec<String>,
     /// Held for as long as the journal is open.
     _lock: File,
@@ -194,8 +195,8 @@ impl Journal {
         };
         let filler = thread("audit-fill", Shared::fill_ahead)?;
         let flusher = thread("audit-flush", Shared::flush_for_all)?;
-        let (cut, unfinished) = (recovered.cut, recovered.unfinished);
-        Ok(Self { shared, filler, flusher, node, cut, unfinished, _lock: lock })
+        let (cut, unfinished, opened_at) = (recovered.cut, recovered.unfinished, recovered.chain.seq);
+        Ok(Self { shared, filler, flusher, node, cut, opened_at, unfinished, _lock: lock })
     }
 
     /// An empty batch for this journal.
@@ -346,6 +347,11 @@ impl Journal {
     pub fn hash_of(&self, seq: u64) -> Result<Option<[u8; 32]>, JournalError> {
         let dir = &self.shared.dir;
         recover::hash_of(dir, self.stream(), seq).map_err(|source| io_error(dir, source))
+    }
+
+    /// `seq` of the last record when the journal was opened.
+    pub const fn opened_at(&self) -> u64 {
+        self.opened_at
     }
 
     /// What was cut off when the journal was opened.

@@ -149,6 +149,11 @@ fn what_was_done_to_the_files_of_any_node_is_found() {
 
 #[test]
 fn a_node_whose_end_was_cut_off_does_not_go_on() {
+    // A start may add about six records: the stream reaches the remembered head again, or passes it.
+    [6, 2].into_iter().for_each(does_not_go_on_without);
+}
+
+fn does_not_go_on_without(records: usize) {
     let mut cluster = Cluster::start(3);
     let leader = cluster.await_leader(&ALL).0;
     let victim = cluster.others(&[leader])[0];
@@ -161,12 +166,11 @@ fn a_node_whose_end_was_cut_off_does_not_go_on() {
     let file = newest(&folder);
     let text = std::fs::read_to_string(&file).unwrap();
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
-    std::fs::write(&file, lines[..lines.len() - 2].concat()).unwrap();
+    std::fs::write(&file, lines[..lines.len() - records].concat()).unwrap();
     // It may have to hear of the head first: then it comes up, and ends by itself as soon as its state says so. By then its new
     // records may have passed that head, and must not take its place.
     let told = cluster.try_restart(victim).map_or_else(|told| told, |()| cluster.await_end(victim));
-    let is_found = told.contains("its end was cut off") || told.contains("has another record");
-    assert!(is_found && told.contains("incarnation"), "{told}");
+    assert!(told.contains("its end was cut off") && told.contains("incarnation"), "{told}");
 
     // With its files put back it goes on.
     std::fs::write(&file, &text).unwrap();

@@ -115,9 +115,13 @@ pub fn check_own(journal: &Journal, reader: &Reader) -> Result<u64, String> {
     let (head, _) = decode(&row.body).map_err(|refusal| format!("{refusal:?}"))?;
     let (seq, has, of_other_key) = (head.seq, journal.head().0, head.key != journal.public_key());
     let hash = journal.hash_of(seq).map_err(|error| error.to_string())?;
+    let (found, differs) = (journal.opened_at(), hash.is_some_and(|hash| hash != head.hash));
     let what = if has < seq {
         format!("ends at record {has}, and the cluster remembers record {seq}: its end was cut off")
-    } else if hash.is_some_and(|hash| hash != head.hash) {
+    } else if differs && found < seq {
+        // A node that hears of its head late has added records meanwhile.
+        format!("ended at record {found} at the start, and the cluster remembers record {seq}: its end was cut off")
+    } else if differs {
         format!("has another record {seq} than the one that the cluster remembers")
     } else if of_other_key && hash.is_none() {
         // With its key a node may have moved its old files away. Whoever exchanged the key shows what was signed before.

@@ -69,6 +69,18 @@ fn a_node_compares_its_stream_before_it_gives_a_head() {
 }
 
 #[test]
+fn a_cut_end_is_named_also_when_the_stream_has_grown_again() {
+    on_a_node(async |worker, _| {
+        let (node, journal) = (worker.app.cluster.node(), worker.app.journal());
+        let (_, remembered) = stream(node, 1, 1, 1);
+        assert!(journal.opened_at() < remembered.seq && remembered.seq <= journal.head().0);
+        assert_eq!(given(worker, node, &remembered).await, Ok(()));
+        let told = check_own(journal, worker.reader()).unwrap_err();
+        assert!(told.contains("its end was cut off"), "{told}");
+    });
+}
+
+#[test]
 fn heads_are_bounded() {
     on_a_node(async |worker, clock| {
         for number in 0..HEADS_MAX + 3 {
