@@ -21,6 +21,7 @@ use crate::core::context::Context;
 use crate::core::refusal::Refusal;
 use crate::core::token;
 use crate::peers::recovery::{Recovery, Restore};
+use crate::peers::rows;
 use crate::{boot, key_file};
 
 /// Log entries that are skipped, so that the restored state lies beyond whatever is still being written.
@@ -122,9 +123,10 @@ fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
              to replace all data of a single node: `keyward operator raft snapshot restore FILE`",
         ));
     }
-    // WHY not `is_alone`: that is false while a single node changes its own address.
-    let node = worker.app.barrier.node();
-    if !node.members().iter().map(|member| member.node).eq([node.status().node_id]) {
+    // WHY not `is_alone`: that is false while a single node changes its own address. A node that was let in has a row first.
+    let (node, own) = (worker.app.barrier.node(), worker.app.cluster.number());
+    let others_are_let_in = rows::nodes(worker.reader())?.iter().any(|(number, _)| *number != own);
+    if others_are_let_in || !node.members().iter().map(|member| member.node).eq([own]) {
         return Err(Refusal::malformed(
             "this node is one of several, and a whole backup is restored into a single node; nothing was changed\n\
              start a node with an empty data folder, run `keyward operator restore` there, and let new nodes join it; \
@@ -264,4 +266,25 @@ async fn until_finished(app: &App) -> Result<(), Refusal> {
 
 fn unusable(error: impl std::fmt::Display) -> Refusal {
     Refusal::malformed(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+    use crate::core::record::Facts;
+    use crate::peers::rows::NodeRow;
+    use crate::testing::on_a_node;
+
+    #[test]
+    fn a_node_that_was_let_in_counts_before_raft_knows_it() {
+        on_a_node(async |worker, _| {
+            assert!(demand_target(worker, Target::AnyKeys).is_ok());
+            let (facts, row) = (RefCell::new(Facts::of_server(&worker.app.barrier)), NodeRow::sample(2, "other"));
+            worker.write(&facts, |draft| Ok(rows::put_node(draft, 2, &row)?)).await.unwrap();
+            let Err(Refusal::Malformed(why)) = demand_target(worker, Target::AnyKeys) else { panic!() };
+            assert!(why.contains("one of several"), "{why}");
+        });
+    }
 }
