@@ -246,10 +246,21 @@ fn keys_that_nobody_could_see_are_not_lost_in_silence() {
     let said = |output: Output| String::from_utf8(output.stderr).unwrap();
     assert!(said(run(home, &["operator", "init", "-field=token"], "")).contains("root_token"));
     assert_eq!(run(home, &["operator", "init", "-status"], "").status.code(), Some(2));
-    let (reader, closed) = std::io::pipe().unwrap();
-    drop(reader);
-    let lost = said(keyward(home).args(["operator", "init", "-format=json"]).stdout(closed).output().unwrap());
+    let init_unseen = |home: &Path| {
+        let (reader, closed) = std::io::pipe().unwrap();
+        drop(reader);
+        said(keyward(home).args(["operator", "init", "-format=json"]).stdout(closed).output().unwrap())
+    };
+    let lost = init_unseen(home);
     assert!(lost.contains("broken pipe") && lost.contains("empty its data folder"), "{lost}");
+
+    // A key file still opens its server.
+    let other = tempfile::tempdir().unwrap();
+    let _server = Server::start(other.path(), &["--data=kept", "--listen=127.0.0.1:0"], "kv get");
+    let lost = init_unseen(other.path());
+    assert!(lost.contains("generate-root") && !lost.contains("empty"), "{lost}");
+    let token = good(other.path(), &["operator", "generate-root", "-key-file=kept/seal/key", "-field=token"], "");
+    good(other.path(), &["login", "-no-print"], &token);
 }
 
 #[test]

@@ -41,7 +41,7 @@ use self::report::Report;
 use self::send::Sender;
 use super::DIFFERENT;
 use crate::command::Session;
-use crate::command::operator::init;
+use crate::command::operator::init::NewKeys;
 use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
@@ -139,15 +139,12 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         return Err(CliError::Usage("nothing was changed".into()));
     }
 
-    let (began, mut keys_are_shown) = (Instant::now(), false);
+    let began = Instant::now();
     let mut done = planned.again();
-    let root = is_new.then(|| init::and_unseal(session, &mut keys_are_shown)).transpose();
-    if is_new && !keys_are_shown {
-        return root.map(drop);
-    }
+    let new_keys = is_new.then(|| NewKeys::make_and_show(session)).transpose()?;
     let result = (|| {
-        if let Some(root) = root? {
-            sender.connect(session.client_with(Some(root))?.plain());
+        if let Some(keys) = &new_keys {
+            sender.connect(session.client_with(Some(keys.unseal()?))?.plain());
         }
         let token_key = snapshot.token_hmac_key()?.map(Hidden);
         let index = snapshot.about().raft_index.unwrap_or_default();
@@ -157,10 +154,10 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     session.output.progress("");
     if is_table && result.is_ok() {
         session.output.text(&done.conclusion(&planned, began.elapsed()))?;
-    } else if !is_table && (result.is_ok() || keys_are_shown) {
+    } else if !is_table && (result.is_ok() || is_new) {
         let mut document = done.document(&snapshot, false);
         document["complete"] = result.is_ok().into();
-        if keys_are_shown {
+        if is_new {
             document.as_object_mut().map(|members| members.remove("init"));
             session.output.end_document(&document)?;
         } else {
@@ -169,7 +166,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     }
     if result.is_err() {
         session.output.hint("a part may have come over; the same command goes on from there");
-        if keys_are_shown {
+        if is_new {
             session.output.hint("it needs the root token in the output of this run: keep that output");
         }
     }

@@ -56,28 +56,46 @@ fn status(session: &mut Session) -> Result<(), CliError> {
     }
 }
 
-/// Initialises a server as the command does without flags, unseals it, and gives the root token. What is never shown again goes
-/// to the output as soon as it exists: for programs as the member `init` of a document, which the caller ends if `is_shown`.
-///
-/// # Errors
-/// Refused.
-pub(crate) fn and_unseal(session: &mut Session, is_shown: &mut bool) -> Result<Secret<String>, CliError> {
-    let client = session.client_with(None)?;
-    let (asked, made) = make_keys(&client, &Init::default())?;
-    if session.output.format() == Format::Table {
-        session.output.text(&format!("{}\n", shown(&made))).map_err(keys_are_lost)?;
-        session.output.hint("Keep all of that: it is not shown again.");
-    } else {
-        session.output.begin_document("init", &made).map_err(keys_are_lost)?;
+/// The keys of a server that was just initialised.
+pub(crate) struct NewKeys {
+    client: Client,
+    asked: Value,
+    made: Value,
+}
+
+impl NewKeys {
+    /// Initialises a server as the command does without flags, and shows its keys. Programs get them as the member `init` of a
+    /// document, which the caller ends.
+    ///
+    /// # Errors
+    /// Refused, or the output cannot be written.
+    pub(crate) fn make_and_show(session: &mut Session) -> Result<Self, CliError> {
+        let client = session.client_with(None)?;
+        let (asked, made) = make_keys(&client, &Init::default())?;
+        let lost = |error| not_shown(&asked, error);
+        if session.output.format() == Format::Table {
+            session.output.text(&format!("{}\n", shown(&made))).map_err(lost)?;
+            session.output.hint("Keep all of that: it is not shown again.");
+        } else {
+            session.output.begin_document("init", &made).map_err(lost)?;
+        }
+        Ok(Self { client, asked, made })
     }
-    *is_shown = true;
-    let mut keys = made["keys_base64"].as_array().into_iter().flatten().chain(asked.get("passphrase"));
-    while client.get("sys/seal-status", &[])?.is_some_and(|status| status.body["sealed"] == json!(true))
-        && let Some(key) = keys.next()
-    {
-        client.put("sys/unseal", &json!({ "key": key }))?;
+
+    /// Unseals the server, and gives the root token.
+    ///
+    /// # Errors
+    /// Refused.
+    pub(crate) fn unseal(&self) -> Result<Secret<String>, CliError> {
+        let Self { client, asked, made } = self;
+        let mut keys = made["keys_base64"].as_array().into_iter().flatten().chain(asked.get("passphrase"));
+        while client.get("sys/seal-status", &[])?.is_some_and(|status| status.body["sealed"] == json!(true))
+            && let Some(key) = keys.next()
+        {
+            client.put("sys/unseal", &json!({ "key": key }))?;
+        }
+        Ok(Secret::new(cell(&made["root_token"])))
     }
-    Ok(Secret::new(cell(&made["root_token"])))
 }
 
 /// What was asked, and the answer.
@@ -126,9 +144,9 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
     let (asked, mut answer) = make_keys(&session.client_with(None)?, arguments)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
         add_names_of_vault(&mut answer, &asked);
-        return session.output.document(&answer).map_err(keys_are_lost);
+        return session.output.document(&answer).map_err(|error| not_shown(&asked, error));
     }
-    session.output.text(&shown(&answer)).map_err(keys_are_lost)?;
+    session.output.text(&shown(&answer)).map_err(|error| not_shown(&asked, error))?;
     if answer["keys_base64"].as_array().is_none_or(Vec::is_empty) {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
@@ -146,14 +164,17 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
 }
 
 /// The keys exist and could not be shown. WHY not the error of the output: a closed pipe ends other commands in silence.
-fn keys_are_lost(error: CliError) -> CliError {
+fn not_shown(asked: &Value, error: CliError) -> CliError {
     let why = match error {
         CliError::Output(error) => error.kind().to_string(),
         other => other.explain().trim_start_matches("error: ").trim_end().to_owned(),
     };
+    let way_out = match asked.get("secret_shares") {
+        Some(_) => "nobody can unseal it; it holds no data yet: stop it, empty its data folder, and begin again",
+        None => "its key file or passphrase gives another root token: `keyward operator generate-root`",
+    };
     CliError::Server(format!(
-        "the server is initialised, but its keys and its root token could not be written: {why}\n\
-         nobody can get them again; the server holds no data yet: stop it, empty its data folder, and begin again"
+        "the server is initialised, but its keys and its root token could not be written: {why}\n{way_out}"
     ))
 }
 
