@@ -38,6 +38,8 @@ pub mod peers;
 
 pub mod core;
 
+pub mod secrets;
+
 pub mod engines;
 
 pub mod auth;

@@ -518,6 +518,39 @@ fn secrets_come_back_as_new_versions_under_their_policies() {
 }
 
 #[test]
+fn a_folder_restore_shows_no_more_than_the_kv_routes() {
+    let folder = TempDir::new().unwrap();
+    let (mut node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let mut client = node.client();
+    for name in ["prod/a", "prod/b"] {
+        put(&mut client, name, "old");
+    }
+    node.keyward("operator backup a.snap").unwrap();
+    put(&mut client, "prod/a", "new");
+    let restore = r#"path "sys/restore/secrets" { capabilities = ["update"] }"#;
+    let limited = |limit: &str| {
+        format!("{restore}\npath \"secret/data/prod/a\" {{ capabilities = [\"read\", \"update\"] {limit} }}")
+    };
+    let [nobody, current_only, filtered] = [
+        ("nobody", restore.to_owned()),
+        ("current-only", limited("denied_parameters = { version = [] }")),
+        ("filtered", limited("denied_parameters = { data = [] }")),
+    ]
+    .map(|(name, policy)| token(&mut client, name, &policy, "service"));
+
+    node.token = nobody;
+    let [full, empty, unmounted] = ["secret/prod", "secret/none", "none/prod"]
+        .map(|path| node.keyward(&format!("operator restore -path={path} a.snap")).unwrap_err());
+    assert_eq!((&full, &full), (&empty, &unmounted));
+
+    for limited in [current_only, filtered] {
+        node.token = limited;
+        says(&node.keyward("operator restore -path=secret/prod a.snap").unwrap_err(), &["1 denied"]);
+        assert_eq!(get(&mut client, "prod/a"), "new");
+    }
+}
+
+#[test]
 fn vault_saves_and_restores() {
     let program = PathBuf::from(std::env::var_os("KEYWARD_VAULT").unwrap_or_else(|| "vault".into()));
     if let Err(error) = Command::new(&program).arg("-version").output() {

@@ -162,3 +162,28 @@ fn what_cannot_be_watched_is_refused() {
         );
     });
 }
+
+#[test]
+fn a_denied_secret_is_not_named() {
+    on_a_node(async |worker, _| {
+        let policy = r#"path "secret/*" { capabilities = ["read"] }
+            path "secret/data/prod/*" { capabilities = ["deny"] }
+            path "secret/metadata/prod/*" { capabilities = ["deny"] }"#;
+        let mut client = Client::open(worker, &token(worker, "wide", policy).await, "", "").await;
+        for path in ["secret/data/prod/x", "secret/data/dev/x"] {
+            assert_eq!(ask(worker, "root", "POST", path, r#"{"data":{"a":"1"}}"#).await.0, 200);
+        }
+        assert_eq!(client.next().await.1, "keyward+kv2://secret/dev/x");
+    });
+}
+
+#[test]
+fn a_later_deny_ends_an_open_stream() {
+    on_a_node(async |worker, _| {
+        let reader = r#"path "secret/*" { capabilities = ["read"] }"#;
+        let mut client = Client::open(worker, &token(worker, "app", reader).await, "", "").await;
+        token(worker, "app", &format!("{reader}\npath \"events\" {{ capabilities = [\"deny\"] }}")).await;
+        assert_eq!(ask(worker, "root", "POST", "secret/data/x", r#"{"data":{"a":"1"}}"#).await.0, 200);
+        assert_eq!(client.piece().await, None);
+    });
+}

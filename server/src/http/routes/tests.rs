@@ -113,3 +113,41 @@ fn a_wrong_request_is_a_problem_with_a_record() {
         assert_eq!((status, &answer["code"]), (403, &json!("ACCESS_DENIED")), "{answer}");
     });
 }
+
+#[test]
+fn an_invalid_token_does_not_learn_whether_a_mount_exists() {
+    on_a_node(async |worker, _| {
+        for mount in ["secret", "missing"] {
+            let target = format!("/metadata?uri=keyward+kv2://{mount}/a");
+            let (status, problem) = call(worker, "invalid", "GET", &target, json!(null)).await;
+            assert_eq!((status, &problem["code"]), (401, &json!("INVALID_TOKEN")), "{mount}");
+        }
+    });
+}
+
+#[test]
+fn a_uri_does_not_reach_a_mount_without_versions() {
+    on_a_node(async |worker, _| {
+        assert_eq!(ask(worker, "root", "POST", "sys/mounts/flat", r#"{"type":"kv"}"#).await.0, 204);
+        let (_, problem) =
+            call(worker, "root", "POST", "", json!({ "uri": "keyward+kv2://flat/a", "value": "1" })).await;
+        assert_eq!(problem["code"], "TENANT_MOUNT_MISMATCH");
+    });
+}
+
+#[test]
+fn bulk_copy_and_move_take_a_purpose() {
+    on_a_node(async |worker, _| {
+        let [a, b, c] = ["a", "b", "c"].map(|path| format!("keyward+kv2://secret/{path}"));
+        let set = json!({ "op": "set", "uri": a, "value": "1", "expected_version": 0 });
+        for (target, mut body) in [
+            ("/bulk", json!({ "operations": [set] })),
+            ("/copy", json!({ "from": a, "to": b })),
+            ("/move", json!({ "from": a, "to": c })),
+        ] {
+            body["purpose"] = json!("tidy-up");
+            assert_eq!(call(worker, "root", "POST", target, body).await.0, 200, "{target}");
+            assert_eq!(records(worker).pop().unwrap()["purpose_of_use"], "tidy-up", "{target}");
+        }
+    });
+}

@@ -406,3 +406,39 @@ fn steps_have_their_turn() {
         }
     });
 }
+
+/// The store has no attributes, so its plain readers would get the value.
+#[test]
+fn protected_secrets_are_conflicts_on_the_way_back() {
+    with_a_store(async |worker, _| {
+        write(worker, "there/data/imported", "known there").await;
+        step(worker, "copy").await;
+        step(worker, "switch").await;
+        let classify = async |path: &str, body: &str| {
+            let aliases = done(worker, "GET", &format!("m/aliases/{path}"), "").await;
+            let target = format!("secrets/{}/classification", aliases["secret_id"].as_str().unwrap());
+            done(worker, "PUT", &target, body).await;
+        };
+        let egress_only = r#"{"classification":2,"egressOnly":true}"#;
+        for path in ["egress", "critical"] {
+            write(worker, &format!("m/data/{path}"), "only here").await;
+        }
+        for (path, body) in
+            [("egress", egress_only), ("critical", r#"{"classification":4}"#), ("imported", egress_only)]
+        {
+            classify(path, body).await;
+        }
+
+        let refused = step(worker, "back").await;
+        assert_eq!((&refused["state"], &refused["notes_in_all"]), (&json!("switched"), &json!(3)), "{refused}");
+        for path in ["egress", "critical"] {
+            assert_eq!(read(worker, &format!("there/data/{path}")).await.0, 404, "{path}");
+        }
+
+        for path in ["egress", "critical", "imported"] {
+            classify(path, r#"{"classification":2,"egressOnly":false}"#).await;
+        }
+        assert_eq!(step(worker, "back").await["state"], "copied");
+        assert_eq!(read(worker, "there/data/egress").await, (200, json!("only here")));
+    });
+}

@@ -1,0 +1,4 @@
+//! The secret store.
+
+#[cfg(test)]
+mod tests;

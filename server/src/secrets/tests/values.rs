@@ -1,0 +1,105 @@
+use super::*;
+use crate::testing::on_a_node;
+
+const OWN_FOLDER: &str = r#"path "secret/data/mine/*" { capabilities = ["create", "update", "read"] }
+    path "secret/metadata/prod/*" { capabilities = ["read"] }"#;
+
+#[test]
+fn a_copy_of_all_versions_needs_the_right_to_read_each() {
+    on_a_node(async |worker, _| {
+        write(worker, "prod/db", &["old", "current"]).await;
+        write(worker, "prod/single", &["current"]).await;
+        token(worker, "by-rule", OWN_FOLDER).await;
+        rule(worker, "allow", "by-rule", &["read"], "secret/prod/*", json!({ "aliases": ["current"] })).await;
+        let acl = r#"path "secret/data/prod/*" { capabilities = ["read"] denied_parameters = { version = ["1"] } }"#;
+        token(worker, "by-acl", &format!("{OWN_FOLDER}\n{acl}")).await;
+
+        let all = json!({ "all_versions": true });
+        for caller in ["by-rule", "by-acl"] {
+            assert_eq!(get(worker, caller, "secret/data/prod/db?version=1").await.0, 403);
+            assert_eq!(bulk(worker, caller, copy("prod/db", "mine/all", &all)).await, 403, "{caller}");
+            assert_eq!(metadata(worker, "mine/all").await, Value::Null);
+            assert_eq!(bulk(worker, caller, copy("prod/db", &format!("mine/{caller}"), &json!({}))).await, 200);
+            assert_eq!(bulk(worker, caller, copy("prod/single", &format!("mine/{caller}-1"), &all)).await, 200);
+        }
+    });
+}
+
+#[test]
+fn a_version_that_the_same_batch_makes_old_is_not_copied() {
+    on_a_node(async |worker, _| {
+        write(worker, "prod/db", &["first"]).await;
+        let acl =
+            r#"path "secret/data/prod/*" { capabilities = ["read", "update"] denied_parameters = { version = [] } }"#;
+        token(worker, "app", &format!("{OWN_FOLDER}\n{acl}")).await;
+        let set = json!({ "op": "set", "uri": uri("prod/db"), "value": "second", "expected_version": null });
+        let operations = json!([set, copy("prod/db", "mine/all", &json!({ "all_versions": true }))]);
+        for atomic in [true, false] {
+            call(worker, "app", "POST", "bulk", &json!({ "operations": operations, "atomic": atomic })).await;
+            assert_eq!(metadata(worker, "mine/all").await, Value::Null, "atomic: {atomic}");
+        }
+    });
+}
+
+#[test]
+fn every_spelling_of_the_current_version_meets_a_deny_on_it() {
+    on_a_node(async |worker, _| {
+        write(worker, "prod/db", &["old", "current"]).await;
+        token(worker, "app", r#"path "secret/*" { capabilities = ["read"] }"#).await;
+        rule(worker, "deny", "app", &["read"], "secret/prod/*", json!({ "aliases": ["current"] })).await;
+        for family in ["data", "subkeys"] {
+            for query in ["", "alias=", "alias=current", "version=0", "version=-1&alias=", "version=&alias="] {
+                let path = format!("secret/{family}/prod/db?{query}");
+                assert_eq!(get(worker, "app", &path).await.0, 403, "{path}");
+            }
+        }
+        assert_eq!(get(worker, "app", "secret/data/prod/db?alias=previous").await.0, 200);
+    });
+}
+
+#[test]
+fn a_rule_opens_no_route_to_a_secret_that_an_acl_denies() {
+    on_a_node(async |worker, _| {
+        for path in ["prod/db", "dev/db"] {
+            write(worker, path, &["one", "two"]).await;
+        }
+        token(worker, "app", DENY_PROD).await;
+        let actions = ["read", "metadata", "write", "delete", "undelete", "destroy", "promote"];
+        rule(worker, "allow", "app", &actions, "secret/*", Value::Null).await;
+        let (versions, none) = (json!({ "versions": [1] }), Value::Null);
+        let alias = json!({ "alias": "mine", "version": 2, "expected_previous_version": null });
+        for (method, route, body) in [
+            ("GET", "subkeys/{}/db", &none),
+            ("LIST", "detailed-metadata/{}/", &none),
+            ("GET", "aliases/{}/db", &none),
+            ("POST", "aliases/{}/db", &alias),
+            ("POST", "delete/{}/db", &versions),
+            ("POST", "undelete/{}/db", &versions),
+            ("POST", "destroy/{}/db", &versions),
+        ] {
+            let path = |folder| format!("secret/{}", route.replace("{}", folder));
+            assert_eq!(call(worker, "app", method, &path("prod"), body).await.0, 403, "{method} {route}");
+            assert!(call(worker, "app", method, &path("dev"), body).await.0 < 300, "{method} {route}");
+        }
+        let destroy = json!({ "op": "destroy", "uri": uri("prod/db"), "versions": [1] });
+        assert_eq!(bulk(worker, "app", destroy).await, 403);
+    });
+}
+
+#[test]
+fn a_wildcard_does_not_open_denied_metadata_through_routes_that_vault_lacks() {
+    on_a_node(async |worker, _| {
+        write(worker, "prod/db", &["one"]).await;
+        let all = r#"path "secret/*" { capabilities = ["read", "list", "update"] }"#;
+        token(worker, "wide", &format!("{all}\n{DENY_PROD}")).await;
+        let promote = r#"path "secret/aliases/*" { capabilities = ["read", "update"] }"#;
+        token(worker, "promoter", &format!("{promote}\n{DENY_PROD}")).await;
+        let alias = json!({ "alias": "mine", "version": 1, "expected_previous_version": null });
+
+        assert_eq!(call(worker, "wide", "LIST", "secret/detailed-metadata/prod/", &Value::Null).await.0, 403);
+        assert_eq!(get(worker, "wide", "secret/aliases/prod/db").await.0, 403);
+        assert_eq!(call(worker, "wide", "POST", "secret/aliases/prod/db", &alias).await.0, 403);
+        assert_eq!(get(worker, "promoter", "secret/aliases/prod/db").await.0, 200);
+        assert_eq!(call(worker, "promoter", "POST", "secret/aliases/prod/db", &alias).await.0, 204);
+    });
+}
