@@ -224,6 +224,11 @@ impl Node {
         self.coalescer.enqueue(command, None, None)
     }
 
+    /// The size of the largest command that the log takes, by [`Command::size_hint`].
+    pub fn command_bytes_max(&self) -> usize {
+        self.coalescer.command_bytes_max
+    }
+
     /// As [`Node::enqueue`]. The outcome comes through `arrivals`, together with those of the same batch. `leaves` is what the
     /// state adds up to after the command: a state that turns out to be another one stops the node, before the others follow.
     ///

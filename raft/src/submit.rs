@@ -99,7 +99,7 @@ pub(crate) struct Coalescer {
     idle: Notify,
     log: Log,
     roster: Arc<Roster>,
-    command_bytes_max: usize,
+    pub(crate) command_bytes_max: usize,
     batch_bytes_max: usize,
 }
 

@@ -3,7 +3,7 @@
 //! Reading order, from the bottom to the top; each room may use the ones above it in this list:
 //! [`config`], [`identity`], [`files`], [`tls`], [`limits`] and the other files of this folder (what one process has for
 //! itself), [`peers`] (the other nodes), [`core`] (enforcement: who calls, what for, whether they may, and the record),
-//! [`engines`] and [`auth`] (what answers below a mount), [`cluster`] (what nodes do for each other), and on top, where
+//! [`secrets`] (the secret store), [`engines`] and [`auth`] (what answers below a mount), [`cluster`] (what nodes do for each other), and on top, where
 //! everything meets: [`faces`], [`system`], [`jobs`], [`http`], [`boot`], and [`house`], the registry of all of them.
 
 pub mod build;

@@ -91,6 +91,7 @@ fn decrypt(keyring: &Keyring, reader: &Reader, table: Table, row: &Row) -> Resul
     for version in record.versions.iter().filter(|version| version.status != Status::Destroyed) {
         let (id, number) = (record.id, version.number);
         let blob = reader.version(version.blob)?;
+        #[expect(clippy::disallowed_methods, reason = "an offline check with the root key, which drops the value")]
         if blob.is_none_or(|blob| keyring.open_version(id, number, &blob.wrapped, &blob.payload).is_err()) {
             return Err(damaged(format!("version {number} of the secret with id {} does not decrypt", id.to_uuid())));
         }

@@ -120,6 +120,22 @@ impl<'a> Context<'a> {
         self.request.path.get(self.permit.route().rest..).unwrap_or_default()
     }
 
+    /// The body as a JSON object, a form as an object of strings. `None` if it is empty.
+    pub fn body_text(&self) -> Option<String> {
+        if let Some(body) = self.params.body().filter(|body| !body.is_empty()) {
+            return Some(body.raw().text().to_owned());
+        }
+        let names = self.params.names();
+        if names.is_empty() {
+            return None;
+        }
+        let members = names.into_iter().filter_map(|name| {
+            let value = self.params.string(&name).ok().flatten()?.into_owned();
+            Some((name.into_owned(), value.into()))
+        });
+        serde_json::to_string(&members.collect::<serde_json::Map<_, _>>()).ok()
+    }
+
     /// The token that called.
     ///
     /// # Errors
@@ -129,7 +145,7 @@ impl<'a> Context<'a> {
     }
 
     /// What the record of this request says, for work that it goes on with in commands of its own.
-    pub fn facts(&self) -> &RefCell<Facts> {
+    pub fn facts(&self) -> &'a RefCell<Facts> {
         self.facts
     }
 

@@ -1,7 +1,9 @@
 //! The decision about a secret: the one place where ACL policies and Cedar rules meet.
 //!
 //! ACL policies permit or do not; rules permit, forbid or say nothing. A [`Question`] is allowed if the tenant may use the mount,
-//! no rule forbids it, no ACL policy says `deny`, and one of the two sources permits it. The [`Ruling`] also has what the
+//! no rule forbids it, no ACL policy says `deny`, and one of the two sources permits it. A rule permits an action on whichever
+//! route, so a `deny` on the usual route of that action holds against it on all of them.
+//! The [`Ruling`] also has what the
 //! permitting rules demand. Where there are no rules, ACL policies decide alone, and nothing here is looked at.
 
 mod obligations;
@@ -20,7 +22,7 @@ use keyward_cedar::{
 use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{Selector, escape, unescape};
 use keyward_model::{Id, SecretUri, Timestamp};
-use keyward_policy::{Ask, Operation, Parameters, Verdict};
+use keyward_policy::{Acl, Ask, Operation, Parameters, Verdict};
 use serde_json::{Value, json};
 
 use crate::core::app::Worker;
@@ -153,7 +155,7 @@ impl<'a> Question<'a> {
 }
 
 /// What the schema of the rules calls what an endpoint does with a secret.
-fn action(told: &Told) -> Option<Action> {
+pub(in crate::core) fn action(told: &Told) -> Option<Action> {
     match told.action {
         _ if !told.secret => None,
         "write_metadata" => Some(Action::Write),
@@ -269,6 +271,8 @@ pub struct Others<'a> {
     pub rules: &'a Active,
     /// Who asks.
     pub principal: &'a Principal,
+    /// Their ACL policies.
+    pub acl: &'a Acl,
 }
 
 impl Others<'_> {
@@ -312,8 +316,40 @@ impl Others<'_> {
         Ok(match self.ask(request, question, |rules, ask| rules.decide(ask))? {
             Said::Nothing => (of_acl(acl), None),
             Said::Refused(outcome) => (outcome, None),
-            Said::This(decision) => (outcome(acl, &decision, question), Some(decision)),
+            Said::This(decision) => (self.outcome(acl, &decision, question), Some(decision)),
         })
+    }
+
+    /// The path on which an ACL policy denies the values or the metadata that a question is about, whichever route it came by.
+    pub fn denied_route(&self, question: &Question<'_>) -> Option<String> {
+        let families: &[&str] = match question.action {
+            _ if question.path.is_empty() && question.action != Action::List => &[],
+            Action::ReadMetadata | Action::List | Action::OwnerUpdate => &["metadata"],
+            Action::Promote | Action::Administer => &["data", "metadata"],
+            Action::Destroy => &["data", "metadata", "destroy"],
+            Action::Write => &[],
+            _ => &["data"],
+        };
+        let operation = if question.action == Action::List { Operation::List } else { Operation::Read };
+        let is_versioned = self.mounts.get(&format!("{}/", question.mount)).is_none_or(|mount| mount.has_uris());
+        let paths = families.iter().map(|family| format!("{}/{family}/{}", question.mount, question.path));
+        paths
+            .filter(|_| is_versioned)
+            .find(|path| self.acl.decide(&Ask { operation, path, parameters: None, wrap_ttl: None }).denied)
+    }
+
+    /// Combines the verdict of the ACL policies with the decision of the rules.
+    fn outcome(&self, acl: &Verdict<'_>, decision: &Decision, question: &Question<'_>) -> Outcome {
+        let is_permitted = || decision.effect == Effect::Permit && self.denied_route(question).is_none();
+        if decision.effect.refuses() {
+            Outcome::Forbidden
+        } else if acl.denied || !(acl.allowed || is_permitted()) {
+            Outcome::NotPermitted
+        } else if obligations::can_be_met(&decision.obligations, question) {
+            Outcome::Allowed
+        } else {
+            Outcome::Unfulfillable
+        }
     }
 
     /// Asks the rules, if they have a say.
@@ -359,19 +395,6 @@ enum Said<T> {
     Refused(Outcome),
     /// Their answer.
     This(T),
-}
-
-/// What ACL policies and rules come to.
-fn outcome(acl: &Verdict<'_>, decision: &Decision, question: &Question<'_>) -> Outcome {
-    if decision.effect.refuses() {
-        Outcome::Forbidden
-    } else if acl.denied || !(acl.allowed || decision.effect == Effect::Permit) {
-        Outcome::NotPermitted
-    } else if obligations::can_be_met(&decision.obligations, question) {
-        Outcome::Allowed
-    } else {
-        Outcome::Unfulfillable
-    }
 }
 
 fn of_acl(verdict: &Verdict<'_>) -> Outcome {

@@ -6,15 +6,16 @@ use std::fmt;
 use std::future::ready;
 use std::pin::Pin;
 
-use keyward_cedar::Attributes;
-use keyward_model::Table;
+use keyward_cedar::{Action, Attributes};
 use keyward_model::event::EventKind;
+use keyward_model::{Id, Table};
 use keyward_policy::{Operation, Parameters};
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Params;
 
 use crate::config::Listen;
 use crate::core::app::Worker;
+use crate::core::authorization;
 use crate::core::context::Context;
 use crate::core::import::Importer;
 use crate::core::login::{Claim, Holders, Renew};
@@ -132,6 +133,18 @@ pub trait Call {
     fn path(&self) -> &str;
     /// The operation there.
     fn operation(&self) -> Operation;
+    /// The action, as rules name it.
+    fn action(&self) -> Action;
+
+    /// The path of its secret or folder below the mount, and the id by which the request named the secret.
+    fn secret(&self) -> (&str, Option<Id>);
+
+    /// The read that it asks for, if any.
+    fn read(&self) -> Option<authorization::Read>;
+
+    /// The change that it asks for, if any.
+    fn change(&self, params: &Params<'_>) -> Option<authorization::Change>;
+
     /// The mount that answers.
     fn mount(&self) -> Option<&std::sync::Arc<Mount>>;
     /// The parameters under the names that they have there.
@@ -275,7 +288,7 @@ pub struct Engine {
     pub names: Option<Table>,
     /// What rules ask of the secret at a path below a mount; where there is none, every secret has the default ones.
     pub attributes: Option<AttributesOf>,
-    /// Who keeps its secrets, for those who ask by other ways than the paths below the mount.
+    /// Its external store, if that has versions.
     pub provider: Option<ProviderOf>,
     /// Where its secrets do not stand here: how a mount of it is told where they do.
     pub elsewhere: Option<&'static Elsewhere>,

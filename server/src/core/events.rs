@@ -3,19 +3,17 @@
 //! Each node hears of every applied command on the thread that changes the state ([`Events::hear`]), and keeps those whose audit
 //! records tell of a change that somebody watches for. A change has the same [`Place`] on all nodes, so that a watcher goes on at
 //! any of them. Which secret it is about stands sealed in the command, and is opened when the first watcher gets it
-//! ([`change`]). A watcher is a task on the thread of its connection ([`watcher`]).
+//! ([`change`]).
 
 pub mod change;
 
 mod place;
 
-pub mod watcher;
-
 use std::collections::{HashMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyward_model::{Command, Outcome};
+use keyward_model::{Change, Command, Outcome, Table};
 use keyward_storage::Position;
 use tokio::sync::watch;
 
@@ -74,7 +72,7 @@ impl Events {
     pub fn hear(&self, index: u64, commands: &[(Command, Outcome)]) {
         let done = commands.iter().map(|(command, outcome)| (command, *outcome == Outcome::Done));
         let (changes, ends_tokens) = heard(index, done);
-        let rings = ends_tokens || !changes.is_empty();
+        let rings = ends_tokens || commands.iter().any(|(command, _)| changes_policies(command)) || !changes.is_empty();
         self.memory().add(index, changes);
         if rings {
             self.bell.send_modify(|_| {});
@@ -154,7 +152,7 @@ impl Events {
     }
 
     /// Takes one of the streams that a subject may have. False if it has them all.
-    fn admit(&self, subject: &[u8]) -> bool {
+    pub fn admit(&self, subject: &[u8]) -> bool {
         let mut streams = self.streams();
         let count = streams.entry(subject.to_vec()).or_default();
         let is_free = *count < STREAMS_MAX;
@@ -163,7 +161,7 @@ impl Events {
     }
 
     /// Gives one back.
-    fn leave(&self, subject: &[u8]) {
+    pub fn leave(&self, subject: &[u8]) {
         let mut streams = self.streams();
         let left = streams.get_mut(subject).map_or(0, |count| {
             *count = count.saturating_sub(1);
@@ -200,6 +198,11 @@ impl Memory {
             self.after = Some(oldest.place);
         }
     }
+}
+
+/// A changed ACL policy may end a stream.
+fn changes_policies(command: &Command) -> bool {
+    command.changes.iter().any(|change| matches!(change, Change::Put { table: Table::Policies, .. }))
 }
 
 /// The changes among the commands of an entry that somebody watches for, and whether a token ended. Of each command it is said

@@ -16,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::core::app::Worker;
+use crate::core::authorization::OperatorAuthorization;
 use crate::core::mounts::{self, Mount};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
@@ -62,6 +63,8 @@ pub struct At<'a> {
     pub source: Id,
     /// Its mount here.
     pub mount: &'a Mount,
+    /// The import may write and remove all secrets of that mount.
+    pub operator: OperatorAuthorization,
     /// Its path below the mount.
     pub path: &'a str,
     /// The same without [`Importer::below`].

@@ -25,15 +25,22 @@ pub fn answer(context: &Context<'_>, names: Vec<String>) -> Result<Answer, Refus
 /// # Errors
 /// A parameter is not of its type, or sealed meanwhile.
 pub fn page(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
-    let after = context.params.string("after")?.unwrap_or_default();
-    let limit = limit(context)?;
     if let Some(filter) = context.permit.keys_filter() {
         names = readable(context, filter, names)?;
     }
+    cut(context, names)
+}
+
+/// Cuts sorted names that passed the filter to the page of this request.
+///
+/// # Errors
+/// A parameter is not of its type.
+pub fn cut(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
+    let after = context.params.string("after")?.unwrap_or_default();
     if !after.is_empty() {
         names.retain(|name| name.as_str() > after.as_ref());
     }
-    if let Some(limit) = limit {
+    if let Some(limit) = limit(context)? {
         names.truncate(limit);
     }
     Ok(names)

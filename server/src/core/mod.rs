@@ -3,7 +3,8 @@
 //! Reading order: [`pep`] (the life of a request, on one page), [`endpoint`] and [`route`] (what is called), [`request`],
 //! [`refusal`] and [`problem`] (why one is not answered), [`token`] (who calls), [`sender`] (what they proved beside it),
 //! [`login`], [`subjects`] (whom a token stands for), [`mounts`], [`policies`] and [`rights`] (what they may do), [`rules`]
-//! and [`decision`] (about a secret), [`grants`] (decisions that callers carry), [`context`] (what a handler is given), [`provider`] (who keeps the secrets of a mount), [`listing`], [`wrapping`],
+//! and [`decision`] (about a secret), [`grants`] (decisions that callers carry), [`authorization`] (one operation on one secret),
+//! [`context`] (what a handler is given), [`provider`] (who keeps the secrets of a mount), [`listing`], [`wrapping`],
 //! [`record`], [`references`] and [`audit_stream`] (the audit), [`events`] (what changed, for those who watch), [`credentials`] (what log-in methods know callers by),
 //! [`idempotency`] (writes that come twice), [`detached`] (requests that run to their end), [`copies`] (opened rows), [`formats`]
 //! (what older releases cannot read), [`import`] (what comes from a Vault), [`keyring`], [`ceremony`] (shares that are collected), [`registry`] with [`router`], [`job`], [`work`]
@@ -12,6 +13,7 @@
 pub mod app;
 
 pub mod audit_stream;
+pub mod authorization;
 
 pub mod ceremony;
 

@@ -180,6 +180,11 @@ impl Mount {
         self.kind == "kv2" || self.engine.is_some_and(|engine| engine.provider.is_some())
     }
 
+    /// Whether this server stores its secrets, and not an external store or files.
+    pub fn is_local(&self) -> bool {
+        self.engine.is_none_or(|engine| engine.provider.is_none() && engine.elsewhere.is_none())
+    }
+
     /// Whether there are secrets in it, which rules can be about.
     pub fn has_secrets(&self) -> bool {
         self.engine.is_some_and(|engine| engine.names.is_some() || engine.elsewhere.is_some())

@@ -39,8 +39,8 @@ use keyward_wire::fields::Params;
 
 #[cfg(test)]
 pub(crate) use self::life::UNSETTLED_MIN;
-pub(in crate::core) use self::life::confirm;
-pub use self::life::{Elsewhere, enforce, led_term, refuse, turn_away};
+pub(crate) use self::life::confirm;
+pub use self::life::{Elsewhere, enforce, led_term, refuse, refuse_mount, turn_away};
 pub use self::verdict::judge;
 use crate::core::app::Worker;
 use crate::core::context::Context;
@@ -89,6 +89,7 @@ pub struct Permit {
     only: Option<Operation>,
     /// The grant by which it may be done.
     grant: Option<Box<Presented>>,
+    by_acl: bool,
     sudo: bool,
     pagination_limit: Option<u64>,
     keys_filter: Option<Box<KeysFilter>>,
@@ -170,18 +171,7 @@ fn authenticate(
             "this node is finishing a recovery or a restore; try again in a moment".into(),
         ));
     }
-    let session = match request.token() {
-        Some(token) if !matches!(endpoint.guard, Guard::Login) => worker.session(token)?,
-        _ => None,
-    };
-    // The record says who called, whatever becomes of the rest.
-    facts.borrow_mut().token = session.as_ref().map(|session| Arc::clone(&session.name));
-    let session = session.filter(|session| session.token.admits(request.source));
-    if let Some(session) = &session
-        && worker.identity(session)?.is_some_and(|identity| !identity.open)
-    {
-        return Err(Refusal::Forbidden("permission denied".into()));
-    }
+    let session = if matches!(endpoint.guard, Guard::Login) { None } else { session(worker, request, facts)? };
     if request.is_for_namespace() {
         return Err(Refusal::AbsentBecause("namespace not found".into()));
     }
@@ -203,6 +193,20 @@ fn authenticate(
     let counts =
         session.token.uses != 0 && !endpoint.spares_use.is_some_and(|spares| spares(request, params, &session.token));
     Ok(Caller { session: Some(session), counts, sender, ..Caller::default() })
+}
+
+/// The session of a request's token, if that is valid from the request's address. Refuses the token of a disabled entity.
+fn session(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result<Option<Arc<Session>>, Refusal> {
+    let session = request.token().map(|token| worker.session(token)).transpose()?.flatten();
+    // The record says who called, whatever becomes of the rest.
+    facts.borrow_mut().token = session.as_ref().map(|session| Arc::clone(&session.name));
+    let session = session.filter(|session| session.token.admits(request.source));
+    if let Some(session) = &session
+        && worker.identity(session)?.is_some_and(|identity| !identity.open)
+    {
+        return Err(Refusal::Forbidden("permission denied".into()));
+    }
+    Ok(session)
 }
 
 /// Step 2. Text and the table of mounts only; whether the thing exists plays no part. (The native face also finds the
@@ -230,8 +234,9 @@ fn canonicalise(
     }
     if let (true, Some(mount), Ok(keys)) = (route.endpoint.told.secret, &route.mount, worker.app.barrier.keyring()) {
         let path = route.captured(request);
-        if !path.is_empty() {
-            let selected = (request.operation == Operation::Read).then(|| references::selector(params)).flatten();
+        if !path.is_empty() || request.operation.is_listing() {
+            let selects = request.operation == Operation::Read && mount.has_uris();
+            let selected = selects.then(|| references::selector(params)).flatten();
             facts.borrow_mut().tell_secret(references::of_path(&keys, mount, path, selected.as_deref()));
         }
     }
@@ -268,7 +273,15 @@ fn decide(
     let only = only.filter(|_| !others);
     let (sudo, pagination_limit) = (verdict.sudo, verdict.pagination_limit);
     let keys_filter = verdict.keys_filter.cloned().map(Box::new);
-    Ok(Permit { again, only, sudo, pagination_limit, keys_filter, ..Permit::of(caller, target) })
+    Ok(Permit {
+        again,
+        only,
+        by_acl: verdict.allowed,
+        sudo,
+        pagination_limit,
+        keys_filter,
+        ..Permit::of(caller, target)
+    })
 }
 
 /// Step 5. Reads compute, writes commit with their intent. What comes out is not seen before step 4's receipt.

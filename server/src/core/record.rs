@@ -195,8 +195,13 @@ impl Facts {
     pub fn tell_wanted(&mut self, keys: &Keys, wanted: &Wanted<'_>) {
         self.pointer_ref = Some(keys.references.pointer_ref(&wanted.uri));
         if let Some(purpose) = wanted.purpose {
-            self.details.get_or_insert_default().purpose_of_use = Some(Cow::Owned(purpose.to_owned()));
+            self.tell_purpose(purpose);
         }
+    }
+
+    /// Adds the purpose that the caller states.
+    pub fn tell_purpose(&mut self, purpose: &str) {
+        self.details.get_or_insert_default().purpose_of_use = Some(Cow::Owned(purpose.to_owned()));
     }
 
     /// Says what rules decided.

@@ -5,6 +5,7 @@ use keyward_model::secret_uri::{Form, escape, is_alias, unescape};
 use keyward_state::keys::Keys;
 use keyward_wire::fields::Params;
 
+use crate::core::authorization::VersionSelector;
 use crate::core::mounts::Mount;
 
 /// How the URIs of secrets begin that this server made; others have the scheme of their mount.
@@ -44,11 +45,11 @@ pub fn of_path(keys: &Keys, mount: &Mount, path: &str, selected: Option<&str>) -
 
 /// Which version the parameters of a read name: the end of the URI that means the same.
 pub fn selector(params: &Params<'_>) -> Option<String> {
-    let given = |name: &str| params.string(name).ok().flatten();
-    let version = given("version").and_then(|text| text.parse::<u64>().ok()).filter(|number| *number > 0);
-    let alias =
-        || given("alias").filter(|name| is_alias(name) && name != "current").map(|name| format!("?alias={name}"));
-    version.map(|number| format!("?version={number}")).or_else(alias)
+    match VersionSelector::from_params(params).ok()? {
+        VersionSelector::Number(number) => Some(format!("?version={number}")),
+        VersionSelector::Alias(name) if is_alias(&name) && name != "current" => Some(format!("?alias={name}")),
+        VersionSelector::Alias(_) | VersionSelector::Current => None,
+    }
 }
 
 /// The URI that references are made of. Names that no secret URI covers are escaped in the same way.

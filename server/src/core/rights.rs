@@ -1,9 +1,10 @@
 //! What a caller may do: the one answer to every question "may they".
 
+use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 
-use keyward_cedar::Principal;
-use keyward_policy::{Acl, Ask, Deciding, KeysFilter, Operation, Subject, Verdict};
+use keyward_cedar::{Principal, Sender};
+use keyward_policy::{Acl, Ask, Deciding, KeysFilter, Operation, Parameters, Subject, Verdict};
 use serde_json::{Map, Value};
 
 use crate::core::app::{Tables, Worker};
@@ -21,8 +22,8 @@ pub struct Rights<'a> {
     compiled: Arc<Compiled>,
     /// What has a say about secrets beside ACL policies, if anything has.
     others: Option<(&'a Worker, Arc<Tables>)>,
-    /// For which this is asked.
-    request: Option<&'a Request>,
+    /// The request for which this is asked, and the proof of its sender.
+    request: Option<(&'a Request, Sender)>,
 }
 
 /// The compiled policies of a token, with what they were compiled from.
@@ -43,7 +44,7 @@ impl Context<'_> {
     /// # Errors
     /// Sealed, or a row cannot be read.
     pub fn rights(&self) -> Result<Rights<'_>, Refusal> {
-        Ok(self.worker.rights(self.session()?)?.for_request(self.request))
+        Ok(self.worker.rights(self.session()?)?.for_request(self.request, self.permit.sender().proof()))
     }
 }
 
@@ -90,9 +91,37 @@ impl<'a> Rights<'a> {
         Self { compiled, others: Some((worker, tables)), request: None }
     }
 
-    /// The same for a request: rules may look at where it came from.
-    pub fn for_request(self, request: &'a Request) -> Self {
-        Self { request: Some(request), ..self }
+    /// The same for a request: rules may look at where it came from, and at what its sender proved.
+    pub fn for_request(self, request: &'a Request, sender: Sender) -> Self {
+        Self { request: Some((request, sender)), ..self }
+    }
+
+    /// Whether the deciding ACL rule says `deny` or has the capability. If such a rule does not allow a request, it refuses it.
+    pub fn grants_or_denies(&self, operation: Operation, path: &str) -> bool {
+        self.is_denied(operation, path) || self.deciding(operation, path).is_some_and(|rule| rule.grants)
+    }
+
+    /// Whether the pattern of the deciding ACL rule contains a family of KV paths, such as `aliases/`.
+    pub fn names_family(&self, operation: Operation, path: &str, family: &str) -> bool {
+        self.deciding(operation, path).is_some_and(|rule| rule.path.contains(family.trim_end_matches('/')))
+    }
+
+    /// Whether the ACL verdict depends on the parameters of a request.
+    pub fn reads_parameters(&self, operation: Operation, path: &str) -> bool {
+        struct Probe(Cell<bool>);
+        impl Parameters for Probe {
+            fn each(&self, _: &mut dyn FnMut(&str, &Value) -> bool) {
+                self.0.set(true);
+            }
+        }
+        let probe = Probe(Cell::new(false));
+        self.acl(&Ask { operation, path, parameters: Some(&probe), wrap_ttl: None });
+        probe.0.get()
+    }
+
+    /// The compiled ACL policies.
+    pub fn policies(&self) -> &Acl {
+        &self.compiled.acl
     }
 
     /// Whether an ACL policy says `deny`.
@@ -119,7 +148,7 @@ impl<'a> Rights<'a> {
     pub fn others(&self) -> Option<Others<'_>> {
         let (worker, tables) = self.others.as_ref()?;
         let principal = self.compiled.principal.get()?;
-        Some(Others { worker, mounts: &tables.mounts, rules: &tables.rules, principal })
+        Some(Others { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl: self.policies() })
     }
 
     /// Decides about one operation.
@@ -127,7 +156,9 @@ impl<'a> Rights<'a> {
         let verdict = self.acl(ask);
         let Some(others) = self.others() else { return verdict };
         let Some(question) = Question::at(others.mounts, ask.operation, ask.path) else { return verdict };
-        let weighed = others.weigh(&verdict, self.request, &question);
+        let (request, sender) = self.request.unzip();
+        let weighed =
+            others.weigh(&verdict, request, &Question { sender: sender.unwrap_or(Sender::Unbound), ..question });
         Verdict { allowed: weighed.is_ok_and(|(outcome, _)| outcome == decision::Outcome::Allowed), ..verdict }
     }
 

@@ -48,7 +48,8 @@ pub async fn wrap_if_asked(context: &Context<'_>, mut answer: Answer) -> Result<
         String::from_utf8(answer.body(context.request.id)).map_err(|_| Refusal::internal("an answer is not UTF-8"))?;
     let body = body.trim_end_matches('\n').to_owned();
     let path = context.request.path.clone();
-    context.note(|facts| facts.set(EventKind::WrapIssued, "", "wrapping"));
+    // The action stays: the record of a wrapped read is the only one of that read.
+    context.note(|facts| (facts.kind, facts.engine) = (EventKind::WrapIssued, Some("wrapping")));
     issue(context, Sealing { status: answer.status, body, path, nanos, inside }, None).await
 }
 

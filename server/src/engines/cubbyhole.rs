@@ -1,16 +1,17 @@
 //! Cubbyhole: entries that only the token that wrote them can see, and that go with it.
 
-use keyward_model::Id;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 
-use super::kv1;
+use super::{kv1, kv2};
+use crate::core::authorization::{Change, Read};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Engine, Stands, Told};
 use crate::core::refusal::Refusal;
 use crate::core::token::TokenKind;
 use crate::core::wrapping;
+use crate::secrets::SecretStore;
 
 /// The private entries of each token.
 pub static ENGINE: Engine =
@@ -38,14 +39,14 @@ const ENDPOINTS: &[Endpoint] = &[
         at: "**",
         verbs: &[Operation::List],
         told: Told::new(EventKind::Listed, "list", "cubbyhole"),
-        act: Act::Now(|context, path| kv1::list(context, own(context)?, path)),
+        act: Act::Now(|context, _| check_token(context).and_then(|()| kv1::list(context))),
         ..Endpoint::READ
     },
     Endpoint {
         name: "cubbyhole.write",
         at: "**",
         told: Told::new(EventKind::VersionCreated, "write", "cubbyhole"),
-        exists: Some(|worker, session, _, path| kv1::exists(worker, session.token.cubbyhole, path)),
+        exists: Some(kv1::EXISTS),
         act: Act::Later(|context, path| Box::pin(write(context, path))),
         ..Endpoint::WRITE
     },
@@ -54,27 +55,25 @@ const ENDPOINTS: &[Endpoint] = &[
         at: "**",
         verbs: &[Operation::Delete],
         told: Told::new(EventKind::SecretDeleted, "delete", "cubbyhole"),
-        act: Act::Later(|context, path| Box::pin(async { kv1::delete(context, own(context)?, path).await })),
+        act: Act::Later(|context, path| Box::pin(delete(context, path))),
         ..Endpoint::WRITE
     },
 ];
 
-/// Where the caller's entries are.
-fn own(context: &Context<'_>) -> Result<Id, Refusal> {
-    let token = &context.session()?.token;
-    if token.kind == TokenKind::Batch {
+fn check_token(context: &Context<'_>) -> Result<(), Refusal> {
+    if context.session()?.token.kind == TokenKind::Batch {
         return Err(Refusal::malformed("cubbyhole operations are only supported by 'service' type tokens"));
     }
-    Ok(token.cubbyhole)
+    Ok(())
 }
 
 fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
-    let own = own(context)?;
+    check_token(context)?;
     if path.is_empty() {
         return Err(Refusal::MalformedList("missing path".into()));
     }
-    let value = kv1::read(context, own, path)?;
-    Ok(context.with_parameter_warnings(Answer::json(value.into_bytes()), &kv1::FIELDS))
+    let value = SecretStore::read_entry(&context.authorization::<Read>()?)?;
+    Ok(context.with_parameter_warnings(Answer::json(value.expose().clone()), &kv1::FIELDS))
 }
 
 async fn response(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
@@ -82,10 +81,16 @@ async fn response(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
 }
 
 async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
-    let own = own(context)?;
-    match kv1::body(context) {
-        None => Err(Refusal::MalformedList("missing data fields".into())),
-        Some(_) if path.is_empty() => Err(Refusal::MalformedList("missing path".into())),
-        Some(body) => kv1::write(context, own, path, &body).await,
+    check_token(context)?;
+    match context.authorization::<Change>() {
+        // Vault words these as errors of the handler.
+        Err(Refusal::Malformed(why)) => Err(Refusal::MalformedList(why)),
+        Ok(_) if path.is_empty() => Err(Refusal::MalformedList("missing path".into())),
+        authorization => kv2::apply(context, &authorization?).await,
     }
+}
+
+async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    check_token(context)?;
+    kv1::delete(context, path).await
 }

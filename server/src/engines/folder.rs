@@ -5,9 +5,7 @@ use std::future::ready;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
-use keyward_cedar::Action;
 use keyward_model::SecretBytes;
 use keyward_providers::Fault;
 use keyward_providers::file::Files;
@@ -23,8 +21,7 @@ use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::endpoint::{Engine, Reply};
 use crate::core::mounts::Mount;
-use crate::core::provider::{Allowed, Elsewhere, Provider, Settled, elsewhere};
-use crate::core::record::Receipt;
+use crate::core::provider::{Elsewhere, Provider, Settled, elsewhere};
 use crate::core::refusal::{Problem, Refusal};
 
 /// A YAML file.
@@ -138,41 +135,28 @@ fn decode(settings: &SecretBytes) -> Result<Settings, Refusal> {
 struct Reading(Arc<Store>);
 
 impl Provider for Reading {
-    fn read<'a>(&'a self, allowed: &'a Allowed<'_>, which: Which) -> Reply<'a, Value> {
-        Box::pin(async move {
-            allowed.demand(&[Action::Read])?;
-            Ok(timed(allowed, self.0.read(allowed.path(), which)).await?)
-        })
+    fn read<'a>(&'a self, _: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value> {
+        Box::pin(async move { Ok(self.0.read(path, which).await?) })
     }
 
-    fn metadata<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, Metadata> {
-        Box::pin(async move {
-            allowed.demand(&[Action::ReadMetadata])?;
-            Ok(timed(allowed, self.0.metadata(allowed.path())).await?)
-        })
+    fn metadata<'a>(&'a self, _: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
+        Box::pin(async move { Ok(self.0.metadata(path).await?) })
     }
 
-    fn list<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, Vec<String>> {
-        Box::pin(async move {
-            allowed.demand(&[Action::List])?;
-            Ok(timed(allowed, self.0.list(allowed.path())).await?)
-        })
+    fn list<'a>(&'a self, _: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>> {
+        Box::pin(async move { Ok(self.0.list(folder).await?) })
     }
 
-    fn change<'a>(&'a self, _: &'a Allowed<'_>, _: Change<'a>) -> Reply<'a, (Changed, Option<Receipt>)> {
+    fn check_writable(&self) -> Result<(), Fault> {
+        Err(READ_ONLY)
+    }
+
+    fn change<'a>(&'a self, _: &'a Worker, _: &'a str, _: Change<'a>) -> Reply<'a, Changed> {
         Box::pin(ready(Err(READ_ONLY.into())))
     }
 }
 
 const READ_ONLY: Fault = Fault::Unsupported("these secrets are files; change them there");
-
-/// Notes how long the disk took.
-async fn timed<T>(allowed: &Allowed<'_>, asked: impl Future<Output = T>) -> T {
-    let began = Instant::now();
-    let came = asked.await;
-    allowed.facts().borrow_mut().tell_latency(began);
-    came
-}
 
 /// Finds out whether there are secrets where the request says.
 async fn settle(kind: Kind, context: &Context<'_>, store: &str) -> Result<Settled, Refusal> {

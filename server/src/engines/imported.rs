@@ -1,31 +1,27 @@
 //! Secrets that come from a Vault: those of KV version 1, and what both versions share.
 
 use keyward_kv::to_stored;
+use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
-use keyward_model::{SecretBytes, Table};
+use keyward_state::Draft;
 use keyward_state::keys::Keys;
-use keyward_state::{Columns, Draft};
 use keyward_wire::json::{Limits, Object};
 
-use super::kv1::{canonical, entries};
 use super::kv2;
-use crate::core::events::tell_place;
 use crate::core::import::{At, Change, Given, Importer, Prepared};
 use crate::core::record::Facts;
 use crate::core::references;
 use crate::core::refusal::Refusal;
 use crate::import::Hidden;
+use crate::secrets::{SecretStore, canonical};
 
 /// A secret of KV version 1, by its path.
 pub(super) const KV1: Importer = Importer {
     below: "",
     object: "imported secrets",
-    look: |draft, at| {
-        let key = entries(at.mount.id).key(draft.keyring(), at.path);
-        Ok(draft.get(Table::Entries, &key)?.map(|row| row.body))
-    },
+    look: |draft, at| SecretStore::import_state(draft, at.operator, at.mount, at.path),
     prepare,
-    remove,
+    remove: |draft, at| SecretStore::remove_imported(draft, at.operator, at.mount, at.path),
     keeps_removals: false,
     tell: Some(tell),
 };
@@ -49,7 +45,7 @@ pub(super) fn value(text: &str) -> Result<SecretBytes, Refusal> {
 }
 
 /// Each secret has the record of a write or a deletion, so that searches find it and watchers hear of it.
-pub(super) fn tell(keys: &Keys, at: At<'_>, change: Change, facts: &mut Facts) {
+fn tell(keys: &Keys, at: At<'_>, change: Change, facts: &mut Facts) {
     let engine = if at.mount.kind == kv2::KIND { "kv2" } else { "kv1" };
     match change {
         Change::Put => facts.set(EventKind::VersionCreated, "write", engine),
@@ -61,21 +57,8 @@ pub(super) fn tell(keys: &Keys, at: At<'_>, change: Change, facts: &mut Facts) {
 
 fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     check_path(at.path)?;
-    let (tree, value) = (entries(at.mount.id), value(given.read::<Hidden>()?.expose())?);
+    let value = value(given.read::<Hidden>()?.expose())?;
     let state = Some(SecretBytes::new(value.expose().clone()));
-    let put = move |draft: &mut Draft<'_>| {
-        tree.add_folders(draft, at.path)?;
-        tell_place(draft, tree.mount, at.path)?;
-        let key = tree.key(draft.keyring(), at.path);
-        Ok(draft.put(Table::Entries, &key, Columns::default(), value.expose())?)
-    };
+    let put = move |draft: &mut Draft<'_>| SecretStore::import_entry(draft, at.operator, at.path, value.expose());
     Ok(Prepared { state, ..Prepared::new(put) })
-}
-
-fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
-    let tree = entries(at.mount.id);
-    tell_place(draft, tree.mount, at.path)?;
-    let key = tree.key(draft.keyring(), at.path);
-    draft.remove(Table::Entries, &key)?;
-    Ok(tree.remove_empty_folders(draft, at.path)?)
 }

@@ -12,6 +12,4 @@ pub mod kv1;
 
 pub mod kv2;
 
-pub mod restored;
-
 pub mod store;

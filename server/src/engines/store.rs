@@ -9,17 +9,12 @@ mod remote;
 
 mod settings;
 
-use std::rc::Rc;
-
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, Changed};
+use keyward_providers::kv::Changed;
 use keyward_wire::answer::Answer;
 
-use crate::core::context::Context;
 use crate::core::endpoint::Engine;
-use crate::core::provider::{Allowed, Provider};
 use crate::core::refusal::Refusal;
-use keyward_policy::Operation;
 
 pub use self::remote::keep_sessions;
 
@@ -39,28 +34,6 @@ pub static OPENBAO_KV1: Engine =
 pub static HASHICORP: Engine = Engine { kind: "hashicorp", elsewhere: Some(&remote::HASHICORP), ..OPENBAO };
 /// The same of version 1.
 pub static HASHICORP_KV1: Engine = Engine { kind: "hashicorp-kv1", elsewhere: Some(&remote::HASHICORP), ..OPENBAO_KV1 };
-
-/// Changes a secret for a permitted request.
-///
-/// # Errors
-/// The caller may only make a secret, and there is one, or the other way round; as the provider refuses.
-async fn change(
-    context: &Context<'_>,
-    provider: &Rc<dyn Provider>,
-    allowed: &Allowed<'_>,
-    change: Change<'_>,
-) -> Result<Changed, Refusal> {
-    if let Some(only) = context.permit.only()
-        && provider.exists(allowed).await? != (only == Operation::Update)
-    {
-        return Err(Refusal::Denied);
-    }
-    let (changed, _) = provider.change(allowed, change).await?;
-    if changed.version.is_some() {
-        context.note(|facts| facts.version = changed.version);
-    }
-    Ok(changed)
-}
 
 /// The answer to a change, with what the store warns of.
 fn told(changed: Changed) -> Answer {

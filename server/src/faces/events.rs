@@ -1,5 +1,7 @@
 //! `GET /v1/events`: changes as they happen, as server-sent events.
 
+mod watcher;
+
 use std::io::Write as _;
 
 use http::{HeaderName, HeaderValue};
@@ -8,11 +10,11 @@ use keyward_model::secret_uri::{Form as UriForm, SecretUri};
 use keyward_wire::answer::{Answer, EVENT_STREAM, Form};
 use serde_json::{Map, Value, json};
 
+use self::watcher::{Message, Wish};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Engine, Guard, Stands, Told};
 use crate::core::events::Place;
 use crate::core::events::change::{Kind, Told as Change};
-use crate::core::events::watcher::{self, Message, Wish};
 use crate::core::refusal::Refusal;
 use crate::faces::input::{Query, invalid};
 

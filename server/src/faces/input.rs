@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use keyward_model::SecretBytes;
 use keyward_wire::json::{Kind, Object, Raw};
 use percent_encoding::percent_decode_str;
 
@@ -158,6 +159,17 @@ fn decoded(sent: &str) -> Result<String, Refusal> {
     }
     let text = percent_decode_str(sent).decode_utf8().map_err(|_| Refusal::Problem(Problem::ILLEGAL_ENCODING))?;
     Ok(text.into_owned())
+}
+
+/// The value of a version as the native API takes it: a text stands for an object with the key `value`.
+pub(super) fn whole_value(value: Raw<'_>) -> SecretBytes {
+    let text = value.text().as_bytes();
+    SecretBytes::new(if value.kind() == Kind::Object { text.to_vec() } else { [b"{\"value\":", text, b"}"].concat() })
+}
+
+/// The number of a version as Vault's routes have it.
+pub(super) fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -18,7 +18,6 @@ mod read;
 
 mod write;
 
-use keyward_kv::Attributes;
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 
@@ -26,8 +25,7 @@ use self::call::Understood;
 use self::route::Action;
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Engine, Stands};
-use crate::core::mounts::Mount;
-use crate::core::refusal::Refusal;
+use crate::core::refusal::{Problem, Refusal};
 use crate::faces::{input, search};
 
 /// The face, as the enforcement point knows it.
@@ -49,46 +47,27 @@ const WRITE: Endpoint = Endpoint { act: Act::Call(call::read), ..Endpoint::WRITE
 
 /// Answers a permitted call.
 async fn act(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal> {
-    let mount = mount(call)?;
-    if call.is_elsewhere() {
-        return elsewhere::act(context, call).await;
-    }
+    check_mount(call)?;
     match &call.action {
+        Action::List { after, limit } => read::list(context, call, after, *limit).await,
+        Action::Read(reading) if call.is_elsewhere() => elsewhere::value(context, call, reading).await,
+        _ if call.is_elsewhere() => Err(Refusal::explained(
+            Problem::PROVIDER_NOT_SUPPORTED,
+            "the secret stands in another store: change it, or read its metadata, on the paths of its mount",
+        )),
         Action::Read(reading) => read::value(context, call, reading),
         Action::Show(view) => read::show(context, call, *view),
-        Action::List { after, limit } => read::list(context, call, mount, after, *limit),
-        Action::Create(attributes, labels) => write::create(context, call, mount, attributes, labels).await,
-        Action::Write { status, expected } => write::version(context, call, mount, *status, *expected).await,
-        Action::Point { name, version, expected, demote } => {
-            write::point(context, call, mount, name, *version, *expected, *demote).await
-        }
-        Action::Unpoint { name, expected } => write::unpoint(context, call, mount, name, *expected).await,
-        Action::Disable(number, how) => write::disable(context, call, mount, *number, *how).await,
-        Action::Enable(number) => write::enable(context, call, mount, *number).await,
-        Action::Destroy(number) => write::destroy(context, call, mount, *number).await,
-        Action::Delete(scope) => write::delete(context, call, mount, *scope).await,
-        Action::Undelete(scope) => write::undelete(context, call, mount, *scope).await,
-        Action::Own(team) => {
-            write::attributes(context, call, mount, |now| Attributes { owner_team: Some(team.clone()), ..now }).await
-        }
-        Action::Classify { classification, egress_only } => {
-            let set = |now: Attributes| Attributes {
-                classification: *classification,
-                egress_only: egress_only.unwrap_or(now.egress_only),
-                ..now
-            };
-            write::attributes(context, call, mount, set).await
-        }
+        Action::Create(..) | Action::Write { .. } | Action::Lifecycle(_) => write::apply(context, call).await,
     }
 }
 
-/// The mount of a call. That there is none is said only now, to one whom a policy lets do this there.
-fn mount(call: &Understood) -> Result<&Mount, Refusal> {
+/// Only a caller whom a policy permits the call learns that its mount does not exist.
+fn check_mount(call: &Understood) -> Result<(), Refusal> {
     match &call.place.mount {
         None => Err(input::invalid(
             "there is no KV v2 mount of this name (`secret`, if none is named); `sys/mounts` lists those there are",
         )),
-        Some(mount) => mount.serving().map(|()| &**mount),
+        Some(mount) => mount.serving(),
     }
 }
 

@@ -6,14 +6,14 @@ use std::rc::Rc;
 use axum::body::Body as RouterBody;
 use http::{HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
 use http_body_util::BodyExt as _;
-use keyward_model::Id;
+use keyward_model::{Id, SecretUri};
 use keyward_wire::answer::{Answer, Body, Form};
 use tower_service::Service as _;
 
 use crate::core::app::Worker;
 use crate::core::pep;
 use crate::core::problem;
-use crate::core::refusal::{Problem, Refusal};
+use crate::core::refusal::Refusal;
 use crate::core::request::{Early, Face, Head, Request};
 use crate::core::router::{Answered, Ask, Door, Router, Stop};
 use crate::http::forward::{self, Line};
@@ -81,10 +81,34 @@ fn bare(uri: &Uri) -> Uri {
 /// Asks the enforcement point what a handler asks, as the caller of `request`, who sent the verb `via`. The first question has the
 /// id of the request.
 async fn answer(worker: &Rc<Worker>, request: &Request, via: &Method, ask: Ask, is_first: bool) -> Response<Body> {
+    if let Some(uri) = &ask.about {
+        match names_a_mount(worker, uri).await {
+            Ok(true) => {}
+            Ok(false) => return pep::refuse_mount(worker, request, uri).await.into_response(request.id, request.head),
+            Err(refusal) => return refuse(worker, request, refusal).await,
+        }
+    }
     match translated(worker, request, via, ask, is_first) {
         Ok((line, inner)) => Box::pin(forward::settle(worker, &line, &Rc::new(inner))).await,
         Err(refusal) => refuse(worker, request, refusal).await,
     }
+}
+
+/// Whether a URI names a mount by its scheme. The path below `/v1` has no scheme, so the enforcement point cannot tell.
+async fn names_a_mount(worker: &Worker, uri: &SecretUri) -> Result<bool, Refusal> {
+    let is_known = || {
+        let (tables, scheme) = (worker.tables()?, uri.scheme());
+        Ok(tables
+            .mounts
+            .get(&format!("{}/", uri.mount()))
+            .is_some_and(|mount| mount.has_uris() && mount.scheme() == scheme))
+    };
+    if is_known()? {
+        return Ok(true);
+    }
+    // The mount, or the caller's token, may be newer than this node's state.
+    worker.app.barrier.node().read_point_for(worker.desk.arrivals()).await.map_err(|_| Refusal::NotLeader)?;
+    is_known()
 }
 
 /// What a handler asks, as a request.
@@ -95,15 +119,6 @@ fn translated(
     ask: Ask,
     is_first: bool,
 ) -> Result<(Line, Request), Refusal> {
-    if let Some(uri) = &ask.about {
-        // Only a mount that the URI names is looked up before anybody is asked: there is no other secret of this name.
-        let tables = worker.tables()?;
-        let is_its =
-            tables.mounts.get(&format!("{}/", uri.mount())).is_some_and(|mount| mount.scheme() == uri.scheme());
-        if !is_its {
-            return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
-        }
-    }
     let wrong = |_| Refusal::internal("a router asks for what is no request");
     let uri = format!("/v1/{}", ask.target).parse().map_err(wrong)?;
     let head = Head::read(&ask.method, &uri).map_err(|early| match early {

@@ -6,8 +6,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use keyward_crypto::keyring::{row_epoch, wrap_epoch};
-use keyward_kv::Status;
+use keyward_crypto::keyring::row_epoch;
 use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_state::Columns;
@@ -18,7 +17,7 @@ use crate::core::app::Worker;
 use crate::core::job::{On, Stop, repeat};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
-use crate::engines::kv2;
+use crate::secrets::SecretStore;
 
 /// Rows that one command seals anew at most; fewer where they are large.
 const ROWS_PER_COMMAND: usize = 64;
@@ -94,22 +93,7 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
                 if !draft.has_room(opened.body.expose().len()) {
                     return Ok(last);
                 }
-                if table == Table::Secrets {
-                    let record = kv2::decode(&opened)?;
-                    for version in record.versions.iter().filter(|version| version.status != Status::Destroyed) {
-                        let Some(wrapped) = draft.wrapped(version.blob)? else { continue };
-                        if wrap_epoch(&wrapped) == Some(draft.keyring().active_epoch()) {
-                            continue;
-                        }
-                        let anew = draft
-                            .keyring()
-                            .rewrap(record.id, version.number, &wrapped, draft.entropy())
-                            .map_err(keyward_state::error::integrity)?;
-                        if let Some(anew) = anew {
-                            draft.rewrap_version(version.blob, anew);
-                        }
-                    }
-                }
+                SecretStore::rewrap(draft, table, &opened)?;
                 let columns = Columns { group: opened.group.clone(), due: opened.due, head: opened.head };
                 draft.put(table, key, columns, opened.body.expose())?;
                 last = Some(key.clone());
@@ -126,7 +110,7 @@ pub(crate) fn is_done(reader: &keyward_storage::Reader, epoch: u32) -> bool {
     let sealed = Table::ALL.into_iter().filter(|table| *table != Table::Config);
     let rows: Vec<_> = sealed.flat_map(|table| reader.scan(table, None, usize::MAX).unwrap()).collect();
     let versions = reader.versions_after(0, usize::MAX).unwrap();
-    let versions = versions.iter().map(|(_, wrapped)| wrap_epoch(wrapped));
+    let versions = versions.iter().map(|(_, wrapped)| keyward_crypto::keyring::wrap_epoch(wrapped));
     rows.iter().map(|row| row_epoch(&row.body)).chain(versions).all(|sealed| sealed == Some(epoch))
 }
 

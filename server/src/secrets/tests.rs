@@ -4,6 +4,7 @@ mod audit;
 mod changes;
 mod limits;
 mod names;
+mod store;
 mod values;
 
 use std::rc::Rc;

@@ -18,7 +18,6 @@ use crate::core::refusal::Refusal;
 use crate::core::request::Request;
 use crate::core::token::{self, TokenKind};
 use crate::core::wrapping::{Sealing, Wrapped, asked, decode, issue, not_valid};
-use crate::engines::kv1;
 
 const FIELDS: [Field; 1] = [Field::text("token")];
 
@@ -64,7 +63,7 @@ fn wrap(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     if context.request.wrap_ttl.is_none_or(|ttl| ttl == Duration::ZERO) {
         return Err(Refusal::malformed("endpoint requires response wrapping to be used"));
     }
-    Ok(Answer::json(kv1::body(context).unwrap_or_else(|| "{}".to_owned()).into_bytes()))
+    Ok(Answer::json(context.body_text().unwrap_or_else(|| "{}".to_owned()).into_bytes()))
 }
 
 /// Whether the token that is meant is the caller's own.

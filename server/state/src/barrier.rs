@@ -205,6 +205,7 @@ impl Barrier {
             touched: Vec::new(),
             changes: Vec::new(),
             bytes: 0,
+            bytes_max: self.node.command_bytes_max(),
             sum: before,
             generations: &self.generations,
             node: self.node.id(),

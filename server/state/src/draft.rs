@@ -62,6 +62,8 @@ pub struct Draft<'a> {
     pub(crate) changes: Vec<Change>,
     /// Of the changes, near enough.
     pub(crate) bytes: usize,
+    /// Bytes that one command takes.
+    pub(crate) bytes_max: usize,
     pub(crate) sum: StateSum,
     pub(crate) next_blob: u64,
     pub(crate) generations: &'a Generations,
@@ -92,6 +94,17 @@ impl Draft<'_> {
     pub fn has_room(&self, bytes: usize) -> bool {
         self.changes.is_empty()
             || (self.changes.len() < PIECE_CHANGES_MAX && self.bytes.saturating_add(bytes) <= PIECE_BYTES_MAX)
+    }
+
+    /// Refuses as soon as the command, with `bytes` more, is certain to be too large for the log. So a decision never holds much
+    /// more than one command in memory.
+    ///
+    /// # Errors
+    /// [`StateError::TooLarge`]
+    pub fn check_size(&self, bytes: usize) -> Result<(), StateError> {
+        // The log counts less overhead than the pieces of work do.
+        let bytes = (self.bytes - self.changes.len() * CHANGE_OVERHEAD_BYTES).saturating_add(bytes);
+        if bytes > self.bytes_max { Err(StateError::TooLarge { bytes, bytes_max: self.bytes_max }) } else { Ok(()) }
     }
 
     fn change(&mut self, change: Change) {
@@ -148,8 +161,9 @@ impl Draft<'_> {
     /// Puts a row in place, new or over the old one.
     ///
     /// # Errors
-    /// The row's predecessor cannot be read.
+    /// The row's predecessor cannot be read; the command would be too large.
     pub fn put(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
+        self.check_size(body.len())?;
         let at = self.look(table, key)?;
         let Some(touched) = self.touched.get_mut(at) else { return Err(StateError::internal("draft lost a row")) };
         let rev = touched.now.as_ref().map_or(1, |row| row.rev + 1);
@@ -202,9 +216,15 @@ impl Draft<'_> {
     }
 
     /// Seals `value` as version `number` of `secret` into the reserved blob `id`.
-    pub fn put_version(&mut self, id: u64, secret: Id, number: u64, value: &[u8]) {
+    ///
+    /// # Errors
+    /// The command would be too large.
+    #[expect(clippy::disallowed_methods, reason = "this method is disallowed in its place")]
+    pub fn put_version(&mut self, id: u64, secret: Id, number: u64, value: &[u8]) -> Result<(), StateError> {
+        self.check_size(value.len())?;
         let blob = self.keyring.seal_version(secret, number, value, self.entropy);
         self.change(Change::AddVersion { id, blob });
+        Ok(())
     }
 
     /// The wrapped data key of a version's blob.
@@ -232,6 +252,7 @@ impl Draft<'_> {
     ///
     /// # Errors
     /// The blob cannot be read or does not open.
+    #[expect(clippy::disallowed_methods, reason = "this method is disallowed in its place")]
     pub fn version(&mut self, secret: Id, number: u64, id: u64) -> Result<Option<SecretBytes>, StateError> {
         let mine = self.changes.iter().find_map(|change| match change {
             Change::AddVersion { id: added, blob } if *added == id => Some(blob),

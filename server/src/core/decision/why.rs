@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use keyward_cedar::{Explanation, Principal};
-use keyward_policy::{Ask, Verdict};
+use keyward_cedar::{Effect, Explanation, Principal};
+use keyward_policy::{Acl, Ask, Verdict};
 use serde_json::{Map, Value};
 
-use super::{Others, Outcome, Question, Said, of_acl, outcome};
+use super::{Others, Outcome, Question, Said, of_acl};
 use crate::core::app::Worker;
 use crate::core::refusal::Refusal;
 use crate::core::request::Request;
@@ -30,6 +30,8 @@ pub struct Why {
     pub rules: Option<Box<Explanation>>,
     /// Whether an ACL policy says `deny`.
     pub acl_denies: bool,
+    /// Another path of the secret, on which a `deny` holds against a permitting rule.
+    pub denied_route: Option<String>,
 }
 
 impl Worker {
@@ -50,10 +52,11 @@ impl Worker {
         let acl = rights.acl(&Ask { operation, path, parameters: Some(question), wrap_ttl });
         // Where only guards can speak, they do so about what ACL policies permit.
         if matches!(look, Look::Quick) && !tables.guarded && !acl.allowed {
-            return Ok(Why { outcome: of_acl(&acl), rules: None, acl_denies: acl.denied });
+            return Ok(Why { outcome: of_acl(&acl), rules: None, acl_denies: acl.denied, denied_route: None });
         }
         let principal = &self.principal(session)?;
-        let others = Others { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal };
+        let others =
+            Others { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: rights.policies() };
         others.why(&acl, request, question, look)
     }
 }
@@ -67,7 +70,8 @@ impl Worker {
         let (tables, rights, principal) = (self.tables()?, self.rights(session)?, &self.principal(session)?);
         let (operation, path) = (question.acl.0, &*question.acl.1);
         let acl = rights.acl(&Ask { operation, path, parameters: Some(question), wrap_ttl: None });
-        let others = Others { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal };
+        let others =
+            Others { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: rights.policies() };
         Ok(others.consider(&acl, None, question)?.0)
     }
 
@@ -77,7 +81,8 @@ impl Worker {
     /// Sealed, or a row cannot be read.
     pub fn permits(&self, question: &Question<'_>) -> Result<Vec<(Arc<str>, String)>, Refusal> {
         let (tables, principal) = (self.tables()?, &Principal::default());
-        let others = Others { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal };
+        let others =
+            Others { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: &Acl::root() };
         match others.ask(None, question, |rules, ask| rules.permits(ask.action, ask.resource))? {
             Said::This(found) => Ok(found),
             Said::Nothing | Said::Refused(_) => Ok(Vec::new()),
@@ -100,15 +105,21 @@ impl Others<'_> {
         let (outcome, rules) = match said {
             Said::Nothing => (of_acl(acl), None),
             Said::Refused(outcome) => (outcome, None),
-            Said::This(said) => (outcome(acl, &said.decision, question), Some(Box::new(said))),
+            Said::This(said) => (self.outcome(acl, &said.decision, question), Some(Box::new(said))),
         };
-        Ok(Why { outcome, rules, acl_denies: acl.denied })
+        let denied_route = self.denied_route(question).filter(|_| !acl.allowed && !acl.denied);
+        let denied_route =
+            denied_route.filter(|_| rules.as_ref().is_some_and(|rules| rules.decision.effect == Effect::Permit));
+        Ok(Why { outcome, rules, acl_denies: acl.denied, denied_route })
     }
 }
 
 impl Why {
     /// What would help, or else what stands in the way, in a few words. `None` for what is allowed.
     pub fn hint(&self, question: &Question<'_>) -> Option<String> {
+        if let Some(path) = self.denied_route.as_ref().filter(|_| self.outcome == Outcome::NotPermitted) {
+            return Some(format!("an ACL policy denies {path}"));
+        }
         let needs = self.rules.as_ref().map_or(&[][..], |rules| &rules.needs);
         Some(match self.outcome {
             Outcome::Allowed => return None,

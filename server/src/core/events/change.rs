@@ -3,17 +3,11 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use keyward_kv::SecretRecord;
 use keyward_model::event::Ulid;
 use keyward_model::{Change, Command, Id, Row, Table};
-use keyward_state::draft::open;
-use keyward_state::error::storage;
 use serde::Deserialize;
 
 use super::place::Place;
-use crate::core::app::{Tables, Worker};
-use crate::core::mounts::Mount;
-use crate::core::references;
 use crate::core::refusal::Refusal;
 
 /// Secrets that one command changes and that are looked up. Above it, changes are told without their paths.
@@ -100,15 +94,18 @@ pub(super) struct Rows {
     places: Vec<Row>,
     /// Whether a secret was removed.
     removes: bool,
-    found: OnceLock<Vec<Spot>>,
+    found: OnceLock<Vec<ChangedSecret>>,
 }
 
-/// A secret, and how records call it.
+/// A secret that a command changes.
 #[derive(Clone, Debug)]
-struct Spot {
-    mount: Id,
-    path: String,
-    reference: String,
+pub struct ChangedSecret {
+    /// The id of its mount.
+    pub mount: Id,
+    /// Its path below the mount.
+    pub path: String,
+    /// Its `resource_ref`.
+    pub reference: String,
 }
 
 /// A change, opened.
@@ -120,8 +117,6 @@ pub struct Told {
     pub time: String,
     /// How records call the secret.
     pub reference: Option<String>,
-    /// The secret: its mount and the path below it. `None` where nothing tells any more.
-    pub secret: Option<(Id, String)>,
     /// The version, if it is about one.
     pub version: Option<u64>,
     /// The alias.
@@ -162,20 +157,29 @@ impl Heard {
         OVERHEAD_BYTES + self.record.len() + keys + places
     }
 
-    /// The change, opened; `None` if it is one that nobody else is told of.
+    /// The secrets that the change's command is about. The first call has `locate` find them, by the keys of the command's records
+    /// and its rows in the index of ids.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
-    pub fn open(&self, worker: &Worker) -> Result<Option<&Told>, Refusal> {
-        if let Some(told) = self.told.get() {
-            return Ok(told.as_ref());
+    /// As `locate`.
+    pub fn secrets(
+        &self,
+        locate: impl FnOnce(&[Vec<u8>], &[Row]) -> Result<Vec<ChangedSecret>, Refusal>,
+    ) -> Result<&[ChangedSecret], Refusal> {
+        if let Some(found) = self.rows.found.get() {
+            return Ok(found);
         }
-        let told = self.read(worker)?;
-        Ok(self.told.get_or_init(|| told).as_ref())
+        let found = locate(&self.rows.secrets, &self.rows.places)?;
+        Ok(self.rows.found.get_or_init(|| found))
     }
 
-    fn read(&self, worker: &Worker) -> Result<Option<Told>, Refusal> {
-        let Ok(record) = serde_json::from_slice::<Record>(&self.record) else { return Ok(None) };
+    /// The change without the name of its secret; `None` if it is no event.
+    pub fn open(&self) -> Option<&Told> {
+        self.told.get_or_init(|| self.read()).as_ref()
+    }
+
+    fn read(&self) -> Option<Told> {
+        let record = serde_json::from_slice::<Record>(&self.record).ok()?;
         let kind = match record.event.as_str() {
             "VERSION_CREATED" => Kind::VersionCreated,
             "ALIAS_MOVED" => Kind::AliasMoved,
@@ -195,23 +199,15 @@ impl Heard {
             // What a token keeps for itself has no name in records.
             _ => record.resource_ref.is_some(),
         };
-        if !is_about {
-            return Ok(None);
-        }
-        let secret = match &record.resource_ref {
-            Some(reference) if grant.is_none() => self.rows.find(worker, reference)?,
-            _ => None,
-        };
-        Ok(Some(Told {
+        is_about.then_some(Told {
             kind,
             time: record.ts,
             reference: record.resource_ref,
-            secret,
             version: record.kv_version,
             alias: record.alias,
             grant,
             policy_version: record.policy_version,
-        }))
+        })
     }
 }
 
@@ -231,62 +227,6 @@ impl Rows {
         }
         rows
     }
-
-    /// The secret that records call so.
-    fn find(&self, worker: &Worker, reference: &str) -> Result<Option<(Id, String)>, Refusal> {
-        let found = match self.found.get() {
-            Some(found) => found,
-            None => {
-                let found = self.read(worker)?;
-                self.found.get_or_init(|| found)
-            }
-        };
-        let spot = match found.as_slice() {
-            // Also if the mount was moved since.
-            [only] => Some(only),
-            several => several.iter().find(|spot| spot.reference == reference),
-        };
-        Ok(spot.map(|spot| (spot.mount, spot.path.clone())))
-    }
-
-    fn read(&self, worker: &Worker) -> Result<Vec<Spot>, Refusal> {
-        let (keys, tables, reader) = (worker.app.barrier.keyring()?, worker.tables()?, worker.reader());
-        let mut spots = Vec::new();
-        let mut add = |row: &Row| {
-            // What does not open was sealed with a key that is gone: the change is told without its path.
-            if let Ok(opened) = open(&keys, Table::SecretIds, row)
-                && let Some((mount, path)) = place_of(opened.body.expose())
-                && let Some(at) = mount_of(&tables, mount)
-            {
-                let reference = references::of_path(&keys, at, &path, None).resource;
-                spots.push(Spot { mount, path, reference });
-            }
-        };
-        self.places.iter().for_each(&mut add);
-        for key in &self.secrets {
-            let Some(row) = reader.row(Table::Secrets, key).map_err(storage)? else { continue };
-            let Ok(opened) = open(&keys, Table::Secrets, &row) else { continue };
-            let Ok(record) = SecretRecord::decode_unattributed(opened.body.expose()) else { continue };
-            if self.places.iter().any(|row| row.key == record.id.0) {
-                continue;
-            }
-            if let Some(row) = reader.row(Table::SecretIds, &record.id.0).map_err(storage)? {
-                add(&row);
-            }
-        }
-        Ok(spots)
-    }
-}
-
-/// The mount and the path that a row names.
-fn place_of(body: &[u8]) -> Option<(Id, String)> {
-    let (mount, path) = body.split_at_checked(16)?;
-    Some((Id(mount.try_into().ok()?), std::str::from_utf8(path).ok()?.to_owned()))
-}
-
-/// The mount with this id, if it still stands.
-pub(super) fn mount_of(tables: &Tables, id: Id) -> Option<&Arc<Mount>> {
-    tables.mounts.iter().find(|mount| mount.id == id)
 }
 
 /// Without what it is about.

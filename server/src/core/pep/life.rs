@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use keyward_model::Id;
 use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::{Id, SecretUri};
 use keyward_wire::answer::Answer;
 
 use crate::core::app::Worker;
@@ -15,7 +15,8 @@ use crate::core::endpoint::Runs;
 use crate::core::mounts::Closed;
 use crate::core::problem;
 use crate::core::record::{Facts, Receipt};
-use crate::core::refusal::Refusal;
+use crate::core::references;
+use crate::core::refusal::{Problem, Refusal};
 use crate::core::request::{Face, Request};
 use crate::core::route::Route;
 use crate::core::sender;
@@ -166,7 +167,7 @@ fn speaks_for_all(worker: &Worker, route: &Route) -> bool {
 
 /// Makes sure that what the leader is about to say was true while the request was under way: it is of the state of a term,
 /// which another leader may have left behind. What committed something needs no more: only who leads can commit.
-pub(in crate::core) async fn confirm(worker: &Worker, facts: &RefCell<Facts>) -> Result<(), Refusal> {
+pub(crate) async fn confirm(worker: &Worker, facts: &RefCell<Facts>) -> Result<(), Refusal> {
     let term = facts.borrow().term;
     if term.is_none() || !untouched(facts) {
         return Ok(());
@@ -193,6 +194,22 @@ pub(super) fn may_begin_again(request: &Request, facts: &RefCell<Facts>) -> bool
 pub async fn refuse(worker: &Worker, request: &Request, refusal: &Refusal) -> Answer {
     let facts = Facts::new(request.id, request.received, Some(request.source), request.face.channel());
     tell(worker, request, &facts, refusal).await
+}
+
+/// Refuses a request whose URI names no mount. Only a caller with a valid token learns that.
+pub async fn refuse_mount(worker: &Worker, request: &Request, uri: &SecretUri) -> Answer {
+    let facts = RefCell::new(Facts::new(request.id, request.received, Some(request.source), request.face.channel()));
+    let refusal = match super::session(worker, request, &facts) {
+        Ok(Some(_)) => Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH),
+        Ok(None) => Refusal::Unauthenticated,
+        Err(refusal) => refusal,
+    };
+    let mut facts = facts.into_inner();
+    facts.kind = EventKind::TenantViolation;
+    if let Ok(keys) = worker.app.barrier.keyring() {
+        facts.tell_secret(references::of_uri(&keys, &uri.to_string()));
+    }
+    tell(worker, request, &facts, &refusal).await
 }
 
 /// Records a refusal and renders it. Where it cannot be recorded the caller learns that, unless something was done or may

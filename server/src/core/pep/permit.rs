@@ -3,14 +3,11 @@
 use std::sync::Arc;
 
 use keyward_policy::{KeysFilter, Operation};
-use keyward_wire::fields::Params;
 
-use super::{Caller, Permit, Target, verdict};
-use crate::core::decision::Question;
+use super::{Caller, Permit, Target};
+use crate::core::endpoint::Call;
 use crate::core::grants::present::Owed;
-use crate::core::mounts::{Mount, MountTable};
-use crate::core::record::Facts;
-use crate::core::request::Request;
+use crate::core::mounts::Mount;
 use crate::core::route::Route;
 use crate::core::sender::Sender;
 use crate::core::token::Session;
@@ -24,6 +21,7 @@ impl Permit {
             again: false,
             only: None,
             grant: None,
+            by_acl: false,
             sudo: false,
             pagination_limit: None,
             keys_filter: None,
@@ -60,19 +58,18 @@ impl Permit {
         &self.target.route
     }
 
-    /// What is done with which secret; `None` if the request is about none.
-    pub fn question<'a>(
-        &'a self,
-        mounts: &MountTable,
-        request: &'a Request,
-        params: &Params<'_>,
-        facts: &Facts,
-    ) -> Option<Question<'a>> {
-        verdict::question(mounts, request, params, &self.target, facts)
+    /// The call, if the request came by another API than Vault's.
+    pub fn call(&self) -> Option<&dyn Call> {
+        self.target.call.as_deref()
     }
 
-    /// The one of create and update that a write must be to be permitted; `None` if both are. For endpoints that find out
-    /// themselves whether there is something at the path: [`Endpoint::looks`](crate::core::endpoint::Endpoint::looks).
+    /// Whether an ACL policy allows the request, and not only a rule or a grant.
+    pub fn is_by_acl(&self) -> bool {
+        self.by_acl
+    }
+
+    /// The one of create and update that a write must be to be permitted; `None` if both are. The secret store checks it when it
+    /// writes.
     pub fn only(&self) -> Option<Operation> {
         self.only
     }

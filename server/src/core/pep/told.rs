@@ -34,6 +34,9 @@ fn is_of_policy(refusal: &Refusal) -> bool {
 
 /// Remembers a refusal, if a policy refused a secret, and names the decision in the record.
 pub(super) fn note(worker: &Worker, request: &Request, refusal: &Refusal, facts: &mut Facts) {
+    if matches!(refusal, Refusal::Unauthenticated | Refusal::Forbidden(_)) && facts.resource_ref.is_none() {
+        name_secret(worker, request, facts);
+    }
     if !is_of_policy(refusal) {
         facts.refused = None; // what was refused before did not decide
         return;
@@ -43,6 +46,20 @@ pub(super) fn note(worker: &Worker, request: &Request, refusal: &Refusal, facts:
     }
     if let Some(refused) = &facts.refused {
         facts.details.get_or_insert_default().decision_id = Some(refused.id.clone().into());
+    }
+}
+
+/// Adds the secret and the action to the record of a caller who was refused before its request was read.
+fn name_secret(worker: &Worker, request: &Request, facts: &mut Facts) {
+    let (route, Ok(params)) = (Route::find(worker, request), request.parameters()) else { return };
+    let named = RefCell::new(Facts::new(request.id, request.received, Some(request.source), request.face.channel()));
+    named.borrow_mut().tell(&route);
+    // A malformed request names what it can.
+    drop(canonicalise(worker, request, &params, route, &named));
+    let named = named.into_inner();
+    if named.resource_ref.is_some() {
+        (facts.engine, facts.provider) = (named.engine, named.provider);
+        facts.tell_as(named);
     }
 }
 
@@ -61,7 +78,7 @@ fn find(worker: &Worker, request: &Request, facts: &Facts) -> Option<Arc<Refused
         return is_call.then(|| worker.note_refused(&session, request, anew.borrow().action, None));
     };
     let tables = worker.tables().ok()?;
-    let question = verdict::question(&tables.mounts, request, &params, &target, &anew.borrow())?;
+    let question = verdict::question(&tables.mounts, request, &params, &target)?;
     let sender = match &facts.token {
         Some(token) if token.jkt.is_some() => Sender::Dpop,
         Some(token) if token.x5t.is_some() => Sender::Mtls,

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use keyward_cedar::{Action, Effect, Sender};
 use keyward_model::event::EventKind;
-use keyward_model::secret_uri::Selector;
 use keyward_policy::{Ask, Operation, Verdict};
 use keyward_wire::fields::Params;
 
 use super::Target;
 use crate::core::app::Worker;
+use crate::core::authorization::VersionSelector;
 use crate::core::decision::{self, Outcome, Question};
 use crate::core::idempotency::Mark;
 use crate::core::mounts::MountTable;
@@ -34,8 +34,7 @@ pub(super) fn settle(
     sender: Sender,
     facts: &mut Facts,
 ) -> Result<bool, Refusal> {
-    let question =
-        rights.others().and_then(|others| Some((others, question(others.mounts, request, params, target, facts)?)));
+    let question = rights.others().and_then(|others| Some((others, question(others.mounts, request, params, target)?)));
     let Some((others, question)) = question else {
         return if verdict.allowed { Ok(false) } else { Err(Refusal::Denied) };
     };
@@ -56,26 +55,20 @@ pub(super) fn question<'a>(
     request: &'a Request,
     params: &Params<'_>,
     target: &'a Target,
-    facts: &Facts,
 ) -> Option<Question<'a>> {
     let Some(call) = &target.call else {
         let question = Question::at(mounts, request.operation, &request.path)?;
-        let version = params.int("version").ok().flatten().and_then(|number: i64| u32::try_from(number).ok());
-        let alias = || params.string("alias").ok().flatten().map(|name| Selector::Alias(name.into_owned()));
-        let selector = version.filter(|number| *number > 0).map(Selector::Version).or_else(alias);
-        return Some(Question { selector: selector.filter(|_| question.action == Action::Read), ..question });
+        // KV version 1 ignores these parameters, and the handler refuses malformed ones.
+        let selects =
+            question.action == Action::Read && target.route.mount.as_ref().is_some_and(|mount| mount.has_uris());
+        let selector = selects.then(|| VersionSelector::from_params(params).ok()?.for_rules()).flatten();
+        return Some(Question { selector, ..question });
     };
     let question = Question::at(mounts, call.operation(), call.path())?;
-    let question = Question { action: facts.action.and_then(Action::named).unwrap_or(question.action), ..question };
-    let Some(wanted) = call.wanted() else { return Some(question) };
-    let version = wanted.version.and_then(|number| u32::try_from(number).ok()).map(Selector::Version);
-    let alias = || wanted.alias.filter(|name| *name != "current").map(|name| Selector::Alias(name.to_owned()));
-    Some(Question {
-        key: wanted.key.map(Cow::Borrowed),
-        selector: version.or_else(alias),
-        purpose: wanted.purpose,
-        ..question
-    })
+    let question = Question { action: call.action(), ..question };
+    let (Some(wanted), Some(read)) = (call.wanted(), call.read()) else { return Some(question) };
+    let selector = read.version.for_rules();
+    Some(Question { key: wanted.key.map(Cow::Borrowed), selector, purpose: wanted.purpose, ..question })
 }
 
 /// What ACL policies say.
@@ -108,7 +101,10 @@ pub(super) fn of<'a>(
         None if request.operation == Operation::Update => {
             let operation = match only_one(request, params, route, rights) {
                 Some(one) => *only.insert(one),
-                None => create_or_update(worker, request, params, route, session, rights)?,
+                None => {
+                    only = create_or_update(worker, request, params, route, session, rights)?;
+                    only.unwrap_or(Operation::Update)
+                }
             };
             let mut verdict = judge(rights, request, params, operation);
             // What it made is there by now. Whoever may only make it is still told that it was done.
@@ -144,8 +140,8 @@ fn only_one(request: &Request, params: &Params<'_>, route: &Route, rights: &Righ
     }
 }
 
-/// Whether a write to an endpoint with an existence check makes something new or changes it. Looks only where the caller may
-/// do one of the two and not the other.
+/// Whether a write to an endpoint with an existence check makes something new or changes it. `None` unless the caller may do one
+/// of the two and not the other.
 fn create_or_update(
     worker: &Worker,
     request: &Request,
@@ -153,18 +149,18 @@ fn create_or_update(
     route: &Route,
     session: &Session,
     rights: &Rights<'_>,
-) -> Result<Operation, Refusal> {
+) -> Result<Option<Operation>, Refusal> {
     let (Some(exists), Some(mount), false) = (route.endpoint.exists, &route.mount, route.wrong_verb) else {
-        return Ok(Operation::Update);
+        return Ok(None);
     };
     if route.captured(request).is_empty() {
-        return Ok(Operation::Update);
+        return Ok(None);
     }
     params.check_existence();
     let may = |operation| judge(rights, request, params, operation).allowed;
     if may(Operation::Create) == may(Operation::Update) {
-        return Ok(Operation::Update);
+        return Ok(None);
     }
     let found = exists(worker, session, mount, route.captured(request))?;
-    Ok(if found { Operation::Update } else { Operation::Create })
+    Ok(Some(if found { Operation::Update } else { Operation::Create }))
 }

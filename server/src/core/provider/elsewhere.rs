@@ -3,7 +3,6 @@
 use std::any::Any;
 use std::collections::HashMap;
 use std::fmt;
-use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -18,8 +17,8 @@ use crate::core::context::Context;
 use crate::core::endpoint::Reply;
 use crate::core::formats;
 use crate::core::mounts::{Mount, MountTable};
-use crate::core::provider::{Provider, ProviderOf};
-use crate::core::refusal::{Problem, Refusal};
+use crate::core::provider::ProviderOf;
+use crate::core::refusal::Refusal;
 
 /// The format of the data in which such mounts can be kept.
 const FORMAT: u32 = 4;
@@ -91,18 +90,6 @@ pub fn forget(draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
 /// Their row: an entry below the mount that goes with it, under the name that no secret has.
 fn key(keyring: &Keyring, mount: Id) -> Vec<u8> {
     Tree { mount, leaves: Table::Entries }.key(keyring, "")
-}
-
-impl Worker {
-    /// Who keeps the secrets of a mount whose secrets stand elsewhere, whichever version of KV they are.
-    ///
-    /// # Errors
-    /// They stand here; the mount is closed for now; sealed.
-    pub fn keeper(&self, mount: &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal> {
-        mount.readable()?;
-        let elsewhere = mount.elsewhere().ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?;
-        (elsewhere.provider)(self, mount)
-    }
 }
 
 /// What engines keep of such mounts, for all threads: connections, a log-in. It goes with the keys.

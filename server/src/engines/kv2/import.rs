@@ -3,30 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_kv::{Attribution, Client, Deed, Imported, ImportedVersion, SecretRecord};
-use keyward_model::{Id, SecretBytes, Table};
-use keyward_state::Draft;
+use keyward_kv::{Attribution, Client, Deed, Imported, ImportedVersion};
+use keyward_model::Id;
 use sha2::{Digest as _, Sha256};
 
-use super::{Caller, SecretAt, current, moved, put_record, secrets};
 use crate::core::import::{At, Given, Importer, Prepared, unknown_form};
 use crate::core::refusal::Refusal;
-use crate::engines::imported::{check_path, tell, value};
-use crate::import::content::{Author, Secret};
+use crate::engines::imported::{KV1, check_path, value};
+use crate::import::content::{self, Author, Secret};
+use crate::secrets::{Authors, ImportedRecord, Origin, SecretStore};
 
 /// A secret, by its path.
-pub(super) const SECRET: Importer = Importer {
-    below: "",
-    object: "imported secrets",
-    look: |draft, at| {
-        let key = secrets(at.mount).key(draft.keyring(), at.path);
-        Ok(draft.get(Table::Secrets, &key)?.map(|row| row.body))
-    },
-    prepare,
-    remove: |draft, at| SecretAt::of(at.mount, at.path, Caller::default()).remove(draft),
-    keeps_removals: false,
-    tell: Some(tell),
-};
+pub(super) const SECRET: Importer = Importer { prepare, ..KV1 };
 
 fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     check_path(at.path)?;
@@ -36,58 +24,35 @@ fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     }
     let values = given.values.iter().map(|(number, text)| Ok((*number, value(text.expose())?)));
     let values = values.collect::<Result<BTreeMap<_, _>, Refusal>>()?;
-    Ok(Prepared::new(move |draft| put(draft, at, &secret, &values, given.partial)))
+    let by_version = |author: fn(&content::Version) -> Option<&Author>| {
+        secret.versions.iter().filter_map(|version| Some((version.number, attribution(author(version))?))).collect()
+    };
+    let authors = Authors {
+        updated_by: attribution(secret.updated_by.as_ref()),
+        created_by: by_version(|version| version.created_by.as_ref()),
+        deleted_by: by_version(|version| version.deleted_by.as_ref()),
+    };
+    Ok(Prepared::new(move |draft| {
+        let origin = Origin::Snapshot { authors: &authors, partial: given.partial };
+        let record = ImportedRecord { metadata: imported(&secret), values: &values, origin };
+        SecretStore::import_record(draft, at.operator, at.path, record)
+    }))
 }
 
-/// Versions whose values have not come yet are left out until they do.
-fn put(
-    draft: &mut Draft<'_>,
-    at: At<'_>,
-    secret: &Secret,
-    values: &BTreeMap<u64, SecretBytes>,
-    partial: bool,
-) -> Result<(), Refusal> {
-    let tree = secrets(at.mount);
-    let found = current(draft, tree, at.path)?;
-    let known = found.as_ref().map(|(_, record)| record);
-    let id = known.map_or_else(|| Id::random(draft.entropy()), |known| known.id);
-    let mut versions = Vec::with_capacity(secret.versions.len());
-    for given in &secret.versions {
-        let (number, created, deletion, destroyed) = (given.number, given.created, given.deletion, given.destroyed);
-        let mut version = ImportedVersion { number, created, deletion, destroyed, blob: None };
-        if !destroyed {
-            version.blob = match (version.blob_in(known), values.get(&number)) {
-                (Some(held), _) => Some(held),
-                (None, Some(value)) => {
-                    let blob = draft.reserve_blob();
-                    draft.put_version(blob, id, number, value.expose());
-                    Some(blob)
-                }
-                (None, None) if partial => continue,
-                (None, None) => return Err(Refusal::malformed(format!("the value of version {number} did not come"))),
-            };
-        }
-        versions.push(version);
-    }
-    let mut record = SecretRecord::imported(id, imported(secret, versions), draft.now());
-    record.last_updated_by = attribution(secret.updated_by.as_ref());
-    let mut given = secret.versions.iter();
-    for version in &mut record.versions {
-        let Some(given) = given.find(|given| given.number == version.number) else { break };
-        version.created_by = attribution(given.created_by.as_ref());
-        version.deleted_by = attribution(given.deleted_by.as_ref());
-    }
-    let key = moved::succeed(draft, tree, at.path, found, &mut record)?;
-    put_record(draft, &key, &record)
-}
-
-fn imported(secret: &Secret, versions: Vec<ImportedVersion>) -> Imported {
+fn imported(secret: &Secret) -> Imported {
+    let versions = secret.versions.iter().map(|given| ImportedVersion {
+        number: given.number,
+        created: given.created,
+        deletion: given.deletion,
+        destroyed: given.destroyed,
+        blob: None,
+    });
     Imported {
         created: secret.created,
         updated: secret.updated,
         current: secret.current,
         oldest: secret.oldest,
-        versions,
+        versions: versions.collect(),
         max_versions: secret.settings.max_versions,
         cas_required: secret.settings.cas_required,
         metadata_cas_required: secret.settings.metadata_cas_required,

@@ -1,19 +1,17 @@
 //! The paths of KV version 1, answered by whoever keeps the secrets.
 
-use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
-use keyward_providers::kv::{Change, Which};
-use keyward_wire::answer::{Answer, Form};
-use keyward_wire::json::Raw;
+use keyward_wire::answer::Answer;
 use serde_json::json;
 
-use super::{change, told};
+use super::told;
+use crate::core::authorization::{Change, List, Read};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Told};
-use crate::core::listing;
 use crate::core::refusal::Refusal;
-use crate::engines::kv1::{FIELDS, body, canonical, canonical_folder, lease_of};
+use crate::engines::kv1::{FIELDS, with_lease};
+use crate::secrets::{SecretStore, canonical};
 
 /// The family.
 pub const ENDPOINTS: &[Endpoint] = &[
@@ -29,7 +27,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         at: "**",
         verbs: &[Operation::List],
         told: Told::secret(EventKind::Listed, "list", "kv1"),
-        act: Act::Later(|context, path| Box::pin(list(context, path))),
+        act: Act::Later(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
     Endpoint {
@@ -52,24 +50,11 @@ pub const ENDPOINTS: &[Endpoint] = &[
 
 async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     canonical(path)?;
-    let (allowed, mount) = (context.allowed()?, context.mount()?);
-    let value = context.worker.keeper(mount)?.read(&allowed, Which::Current).await?;
-    let text = std::str::from_utf8(value.data.expose()).unwrap_or("null");
-    let lease = lease_of(Raw::trusted(text)).unwrap_or(mount.default_lease());
-    let mut answer = Answer::json(value.data.expose().clone());
-    if let Form::Envelope(envelope) = &mut answer.form {
-        envelope.lease_duration = lease;
-    }
-    Ok(context.with_parameter_warnings(answer, &FIELDS))
+    with_lease(context, SecretStore::read(&context.authorization::<Read>()?).await?.data.expose())
 }
 
-async fn list(context: &Context<'_>, folder: &str) -> Result<Answer, Refusal> {
-    canonical_folder(folder).ok_or(Refusal::Absent)?;
-    let allowed = context.allowed()?;
-    let mut names = context.worker.keeper(context.mount()?)?.list(&allowed).await?;
-    if let Some(filter) = context.permit.keys_filter() {
-        names = listing::readable(context, filter, names)?;
-    }
+async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let names = SecretStore::list(&context.authorization::<List>()?).await?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
@@ -80,21 +65,14 @@ async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     if path.is_empty() {
         return Err(Refusal::malformed("missing path"));
     }
-    let data = body(context).ok_or_else(|| Refusal::malformed("missing data fields"))?;
+    let authorization = context.authorization::<Change>()?;
     canonical(path)?;
-    let data = &SecretBytes::new(data.into_bytes());
-    let allowed = context.allowed()?;
-    let provider = context.worker.keeper(context.mount()?)?;
-    let changed = change(context, &provider, &allowed, Change::Write { data, cas: None }).await?;
-    Ok(context.remember(told(changed)).await)
+    Ok(context.remember(told(SecretStore::send(&authorization).await?)).await)
 }
 
 async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
-    if path.is_empty() || canonical(path).is_err() {
+    if canonical(path).is_err() {
         return Ok(Answer::no_content());
     }
-    let allowed = context.allowed()?;
-    let provider = context.worker.keeper(context.mount()?)?;
-    let changed = change(context, &provider, &allowed, Change::Delete(None)).await?;
-    Ok(context.remember(told(changed)).await)
+    Ok(context.remember(told(SecretStore::send(&context.authorization::<Change>()?).await?)).await)
 }

@@ -1,26 +1,23 @@
 //! The paths of KV version 2, answered by whoever keeps the secrets.
 
-use std::rc::Rc;
-
 use keyward_kv::subkeys;
-use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, Value, Which};
+use keyward_providers::kv::Value;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use keyward_wire::json::Raw;
 use serde_json::json;
 
-use super::{change, gone, told};
+use super::{gone, told};
+use crate::core::authorization::{Authorization, List, Read, ReadMetadata, VersionSelector};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Told};
 use crate::core::listing;
-use crate::core::provider::Provider;
 use crate::core::refusal::Refusal;
-use crate::engines::kv1::{self, canonical_folder};
-use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, cas_of, data_of, key_path};
+use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, authorized_change, key_path};
+use crate::secrets::SecretStore;
 
 /// What answers at every other path.
 pub const OTHER: Endpoint = Endpoint { name: "store.kv2.other", ..kv2::OTHER };
@@ -48,7 +45,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         at: "data/**",
         told: told_as(EventKind::VersionCreated, "write"),
         looks: true,
-        act: Act::Later(|context, path| Box::pin(write(context, path, false))),
+        act: Act::Later(|context, path| Box::pin(write(context, path, &DATA))),
         ..WRITE
     },
     Endpoint {
@@ -56,7 +53,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         at: "data/**",
         verbs: &[Operation::Patch],
         told: told_as(EventKind::VersionCreated, "write"),
-        act: Act::Later(|context, path| Box::pin(write(context, path, true))),
+        act: Act::Later(|context, path| Box::pin(write(context, path, &DATA))),
         ..WRITE
     },
     Endpoint {
@@ -64,7 +61,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         at: "data/**",
         verbs: &[Operation::Delete],
         told: told_as(EventKind::SecretDeleted, "delete"),
-        act: Act::Later(|context, path| Box::pin(remove(context, path, &DATA, Change::Delete(None)))),
+        act: Act::Later(|context, path| Box::pin(remove(context, path, &DATA))),
         ..WRITE
     },
     Endpoint {
@@ -78,21 +75,21 @@ pub const ENDPOINTS: &[Endpoint] = &[
         at: "metadata/**",
         verbs: &[Operation::List],
         told: told_as(EventKind::Listed, "list"),
-        act: Act::Later(|context, path| Box::pin(list(context, path))),
+        act: Act::Later(|context, _| Box::pin(list(context))),
         ..READ
     },
     Endpoint {
         name: "store.kv2.metadata.write",
         at: "metadata/**",
         looks: true,
-        act: Act::Later(|context, path| Box::pin(describe(context, path, false))),
+        act: Act::Later(|context, path| Box::pin(write(context, path, &METADATA))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.metadata.patch",
         at: "metadata/**",
         verbs: &[Operation::Patch],
-        act: Act::Later(|context, path| Box::pin(describe(context, path, true))),
+        act: Act::Later(|context, path| Box::pin(write(context, path, &METADATA))),
         ..WRITE
     },
     Endpoint {
@@ -100,7 +97,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         at: "metadata/**",
         verbs: &[Operation::Delete],
         told: told_as(EventKind::VersionDestroyed, "destroy"),
-        act: Act::Later(|context, path| Box::pin(remove(context, path, &METADATA, Change::Remove))),
+        act: Act::Later(|context, path| Box::pin(remove(context, path, &METADATA))),
         ..WRITE
     },
     Endpoint {
@@ -114,21 +111,21 @@ pub const ENDPOINTS: &[Endpoint] = &[
         name: "store.kv2.delete",
         at: "delete/**",
         told: told_as(EventKind::SecretDeleted, "delete"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path, |numbers| Change::Delete(Some(numbers))))),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.undelete",
         at: "undelete/**",
         told: told_as(EventKind::SecretUndeleted, "undelete"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path, |numbers| Change::Undelete(numbers)))),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
         name: "store.kv2.destroy",
         at: "destroy/**",
         told: told_as(EventKind::VersionDestroyed, "destroy"),
-        act: Act::Later(|context, path| Box::pin(versions(context, path, |numbers| Change::Destroy(numbers)))),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
         ..WRITE
     },
     Endpoint {
@@ -146,32 +143,26 @@ pub const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-fn provider(context: &Context<'_>) -> Result<Rc<dyn Provider>, Refusal> {
-    context.worker.provider(context.mount()?)
-}
-
-/// The version that is asked for; what is no number of one means the current one, as in Vault.
-fn which(context: &Context<'_>) -> Result<Which, Refusal> {
-    if context.params.string("alias")?.is_some_and(|name| !matches!(&*name, "" | "current")) {
+fn authorized_read<'a>(context: &Context<'a>) -> Result<Authorization<'a, Read>, Refusal> {
+    let authorization = context.authorization::<Read>()?;
+    if matches!(&authorization.operation().version, VersionSelector::Alias(name) if name != "current") {
         return Err(Refusal::malformed("this mount's secrets stand in another store, which has no aliases"));
     }
-    let number = context.params.int("version")?.and_then(|number| u64::try_from(number).ok());
-    Ok(number.filter(|number| *number > 0).map_or(Which::Current, Which::Version))
+    Ok(authorization)
 }
 
-/// The value of the version that is asked for, or what the store says of it where it is gone.
-async fn fetch(context: &Context<'_>, which: Which) -> Result<Result<Value, Vec<u8>>, Refusal> {
-    let allowed = context.allowed()?;
-    let found = provider(context)?.read(&allowed, which).await;
-    let note = |number| context.note(|facts| facts.version = number);
-    match found {
-        Ok(value) => {
-            note(value.version.as_ref().map(|version| version.number));
-            Ok(Ok(value))
-        }
+/// The value of a version, or its metadata if it is deleted or destroyed.
+async fn fetch(
+    context: &Context<'_>,
+    authorization: &Authorization<'_, Read>,
+) -> Result<Result<Value, Vec<u8>>, Refusal> {
+    match SecretStore::read(authorization).await {
+        Ok(value) => Ok(Ok(value)),
         Err(refusal) => {
             let Some(shown) = gone(&refusal) else { return Err(refusal) };
-            note(Raw::trusted(shown).get("version").and_then(|raw| raw.text().parse().ok()));
+            context.note(|facts| {
+                facts.version = Raw::trusted(shown).get("version").and_then(|raw| raw.text().parse().ok())
+            });
             Ok(Err(shown.as_bytes().to_vec()))
         }
     }
@@ -179,11 +170,11 @@ async fn fetch(context: &Context<'_>, which: Which) -> Result<Result<Value, Vec<
 
 async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     context.params.check(&DATA_READ)?;
-    let which = which(context)?;
+    let authorization = authorized_read(context)?;
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
-    let answer = match fetch(context, which).await? {
+    let answer = match fetch(context, &authorization).await? {
         Ok(Value { data, metadata, .. }) => Answer::json(object(&[
             ("data", data.expose()),
             ("metadata", metadata.as_deref().unwrap_or("null").as_bytes()),
@@ -195,11 +186,11 @@ async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
 
 async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     context.params.check(&SUBKEYS)?;
-    let (which, depth) = (which(context)?, context.params.int("depth")?.unwrap_or(0));
+    let (authorization, depth) = (authorized_read(context)?, context.params.int("depth")?.unwrap_or(0));
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
-    let answer = match fetch(context, which).await? {
+    let answer = match fetch(context, &authorization).await? {
         Ok(Value { data, metadata, .. }) => {
             let tree =
                 subkeys::of(data.expose(), depth).map_err(|_| Fault::Protocol("its value is no JSON object".into()))?;
@@ -230,38 +221,31 @@ async fn read_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refu
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
-    let allowed = context.allowed()?;
-    let found = provider(context)?.metadata(&allowed).await?;
+    let found = SecretStore::metadata(&context.authorization::<ReadMetadata>()?).await?;
     Ok(context.with_parameter_warnings(Answer::json(found.shown.into_string().into_bytes()), &METADATA))
 }
 
-async fn list(context: &Context<'_>, folder: &str) -> Result<Answer, Refusal> {
+async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&METADATA)?;
-    canonical_folder(folder).ok_or(Refusal::Absent)?;
-    let allowed = context.allowed()?;
-    let names = listing::page(context, provider(context)?.list(&allowed).await?)?;
+    let names = listing::cut(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
     if names.is_empty() {
         return Err(Refusal::Absent);
     }
     Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &METADATA))
 }
 
-async fn write(context: &Context<'_>, path: &str, patch: bool) -> Result<Answer, Refusal> {
-    let (data, cas) = (data_of(context)?, cas_of(context)?);
+/// Writes and patches of `data/` and of `metadata/`.
+async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
+    context.params.check(fields)?;
+    let authorization = authorized_change(context)?;
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
-    // No version has a number below 0, so that none is the expected one.
-    let cas = cas.map(|cas| u64::try_from(cas).map_err(|_| Fault::CasMismatch)).transpose()?;
-    let data = &SecretBytes::new(data.as_bytes().to_vec());
-    let wanted = if patch { Change::Patch { data, cas } } else { Change::Write { data, cas } };
-    let allowed = context.allowed()?;
-    let answer = match change(context, &provider(context)?, &allowed, wanted).await {
-        Ok(changed) => told(changed),
-        Err(refusal) if patch => return patched_nothing(refusal),
-        Err(refusal) => return Err(refusal),
+    let answer = match SecretStore::send(&authorization).await {
+        Err(refusal) if context.request.operation == Operation::Patch => return patched_nothing(refusal),
+        changed => told(changed?),
     };
-    Ok(context.remember(context.with_parameter_warnings(answer, &DATA)).await)
+    Ok(context.remember(context.with_parameter_warnings(answer, fields)).await)
 }
 
 /// The answer to a patch of what is not there, or not any more.
@@ -273,12 +257,7 @@ fn patched_nothing(refusal: Refusal) -> Result<Answer, Refusal> {
     }
 }
 
-async fn remove(
-    context: &Context<'_>,
-    path: &str,
-    fields: &'static [Field],
-    wanted: Change<'static>,
-) -> Result<Answer, Refusal> {
+async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
     context.params.check(fields)?;
     if path.is_empty() {
         return Ok(Answer::no_content());
@@ -286,65 +265,28 @@ async fn remove(
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
-    let allowed = context.allowed()?;
-    let changed = change(context, &provider(context)?, &allowed, wanted).await?;
-    Ok(context.remember(told(changed)).await)
+    Ok(context.remember(told(SecretStore::send(&authorized_change(context)?).await?)).await)
 }
 
-async fn versions(
-    context: &Context<'_>,
-    path: &str,
-    wanted: for<'a> fn(&'a [u64]) -> Change<'a>,
-) -> Result<Answer, Refusal> {
+async fn versions(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     context.params.check(&VERSIONS)?;
-    let numbers = context.params.ints("versions")?.unwrap_or_default();
-    if numbers.is_empty() {
-        let is_destroy = matches!(wanted(&[]), Change::Destroy(_));
-        let text = if is_destroy { "no version number provided" } else { "No version number provided" };
-        return Err(Refusal::malformed(text));
-    }
+    let authorization = authorized_change(context)?;
     if let Some(answer) = key_path(context, path)? {
         return Ok(answer);
     }
-    let numbers: Vec<u64> = numbers.into_iter().filter_map(|number| u64::try_from(number).ok()).collect();
-    let numbers: Vec<u64> = numbers.into_iter().filter(|number| *number > 0).collect();
-    if numbers.is_empty() {
+    if context.params.ints("versions")?.iter().flatten().all(|number| *number <= 0) {
         return Ok(Answer::no_content()); // no version has such a number
     }
-    if let [number] = numbers[..] {
-        context.note(|facts| facts.version = Some(number));
-    }
-    let allowed = context.allowed()?;
-    let changed = change(context, &provider(context)?, &allowed, wanted(&numbers)).await?;
-    Ok(context.remember(told(changed)).await)
-}
-
-async fn describe(context: &Context<'_>, path: &str, patch: bool) -> Result<Answer, Refusal> {
-    context.params.check(&METADATA)?;
-    if let Some(answer) = key_path(context, path)? {
-        return Ok(answer);
-    }
-    let settings = kv1::body(context).unwrap_or_else(|| "{}".to_owned());
-    let allowed = context.allowed()?;
-    let wanted = Change::Describe { settings: &settings, patch };
-    let changed = match change(context, &provider(context)?, &allowed, wanted).await {
-        Err(refusal) if patch => return patched_nothing(refusal),
-        changed => changed?,
-    };
-    Ok(context.remember(context.with_parameter_warnings(told(changed), &METADATA)).await)
+    Ok(context.remember(told(SecretStore::send(&authorization).await?)).await)
 }
 
 async fn show_config(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&CONFIG)?;
-    let allowed = context.allowed()?;
-    let shown = provider(context)?.config(&allowed).await?;
+    let shown = SecretStore::external_config(&context.authorization::<ReadMetadata>()?).await?;
     Ok(context.with_parameter_warnings(Answer::json(shown.into_string().into_bytes()), &CONFIG))
 }
 
 async fn change_config(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&CONFIG)?;
-    let settings = kv1::body(context).unwrap_or_else(|| "{}".to_owned());
-    let allowed = context.allowed()?;
-    let changed = provider(context)?.configure(&allowed, &settings).await?;
-    Ok(context.remember(told(changed)).await)
+    Ok(context.remember(told(SecretStore::send(&authorized_change(context)?).await?)).await)
 }

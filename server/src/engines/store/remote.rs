@@ -3,9 +3,7 @@
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
 
-use keyward_cedar::Action;
 use keyward_model::Timestamp;
 use keyward_providers::Fault;
 use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
@@ -19,8 +17,7 @@ use crate::core::endpoint::Reply;
 use crate::core::mounts::Mount;
 use crate::core::pause;
 use crate::core::provider::elsewhere;
-use crate::core::provider::{Allowed, Elsewhere, Provider, Settled};
-use crate::core::record::Receipt;
+use crate::core::provider::{Elsewhere, Provider, Settled};
 use crate::core::refusal::Refusal;
 
 /// The stores that are asked here.
@@ -89,13 +86,13 @@ fn connect(worker: &Worker, settings: &Settings) -> Result<Vault, Fault> {
 }
 
 impl Store {
-    /// Notes how long the store took, and whether it answered at all.
-    async fn ask<T>(&self, allowed: &Allowed<'_>, asked: impl Future<Output = Result<T, Fault>>) -> Result<T, Refusal> {
-        let began = Instant::now();
-        let came = asked.await;
-        allowed.facts().borrow_mut().tell_latency(began);
-        self.remote.note(&self.mount, allowed.worker().app.barrier.now(), came.as_ref().err());
-        Ok(came?)
+    /// Notes whether the store answered.
+    fn ask<'a, T>(&'a self, worker: &'a Worker, asked: impl Future<Output = Result<T, Fault>> + 'a) -> Reply<'a, T> {
+        Box::pin(async move {
+            let came = asked.await;
+            self.remote.note(&self.mount, worker.app.barrier.now(), came.as_ref().err());
+            Ok(came?)
+        })
     }
 }
 
@@ -127,69 +124,39 @@ impl Remote {
 }
 
 impl Provider for Store {
-    fn read<'a>(&'a self, allowed: &'a Allowed<'_>, which: Which) -> Reply<'a, Value> {
-        Box::pin(async move {
-            allowed.demand(&[Action::Read])?;
-            self.ask(allowed, self.remote.vault.read(allowed.path(), which)).await
-        })
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value> {
+        self.ask(worker, self.remote.vault.read(path, which))
     }
 
-    fn metadata<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, Metadata> {
-        Box::pin(async move {
-            allowed.demand(&[Action::ReadMetadata])?;
-            self.ask(allowed, self.remote.vault.metadata(allowed.path())).await
-        })
+    fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
+        self.ask(worker, self.remote.vault.metadata(path))
     }
 
-    fn list<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, Vec<String>> {
-        Box::pin(async move {
-            allowed.demand(&[Action::List])?;
-            self.ask(allowed, self.remote.vault.list(allowed.path())).await
-        })
+    fn list<'a>(&'a self, worker: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>> {
+        self.ask(worker, self.remote.vault.list(folder))
     }
 
-    fn change<'a>(&'a self, allowed: &'a Allowed<'_>, change: Change<'a>) -> Reply<'a, (Changed, Option<Receipt>)> {
-        Box::pin(async move {
-            allowed.demand(match &change {
-                Change::Write { .. } | Change::Patch { .. } => &[Action::Write, Action::Rotate],
-                Change::Delete(_) => &[Action::Delete],
-                Change::Undelete(_) => &[Action::Undelete],
-                Change::Destroy(_) | Change::Remove => &[Action::Destroy],
-                Change::Describe { .. } => &[Action::Write, Action::OwnerUpdate, Action::Administer],
-            })?;
-            allowed.intend().await?;
-            let changed = self.ask(allowed, self.remote.vault.change(allowed.path(), change)).await?;
-            Ok((changed, None))
-        })
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, Changed> {
+        self.ask(worker, self.remote.vault.change(path, change))
     }
 
-    fn config<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, Box<str>> {
-        Box::pin(async move {
-            allowed.demand(&[Action::ReadMetadata])?;
-            self.ask(allowed, self.remote.vault.config()).await
-        })
+    fn config<'a>(&'a self, worker: &'a Worker) -> Reply<'a, Box<str>> {
+        self.ask(worker, self.remote.vault.config())
     }
 
-    fn configure<'a>(&'a self, allowed: &'a Allowed<'_>, settings: &'a str) -> Reply<'a, Changed> {
-        Box::pin(async move {
-            allowed.demand(&[Action::Administer])?;
-            allowed.intend().await?;
-            self.ask(allowed, self.remote.vault.configure(settings)).await
-        })
+    fn configure<'a>(&'a self, worker: &'a Worker, settings: &'a str) -> Reply<'a, Changed> {
+        self.ask(worker, self.remote.vault.configure(settings))
     }
 
-    fn exists<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, bool> {
-        Box::pin(async move {
-            allowed.demand(&[Action::Write])?;
-            let (vault, path) = (&self.remote.vault, allowed.path());
-            let found = self.ask(allowed, async {
-                match vault.ask_engine().await? {
-                    Engine::V1 => vault.read(path, Which::Current).await.map(drop),
-                    Engine::V2 => vault.metadata(path).await.map(drop),
-                }
-            });
-            match found.await {
-                Err(Refusal::Store(fault)) if *fault == Fault::Absent => Ok(false),
+    fn exists<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, bool> {
+        let vault = &self.remote.vault;
+        self.ask(worker, async move {
+            let found = match vault.ask_engine().await? {
+                Engine::V1 => vault.read(path, Which::Current).await.map(drop),
+                Engine::V2 => vault.metadata(path).await.map(drop),
+            };
+            match found {
+                Err(Fault::Absent) => Ok(false),
                 found => found.map(|()| true),
             }
         })

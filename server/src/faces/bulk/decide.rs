@@ -1,45 +1,50 @@
-//! Whether operations may be done: found out for all of them before the first one is.
+//! Authorizes the operations of a batch, all of them before the first one runs. The store checks again whatever depends on the
+//! state, which earlier operations may change.
 
 use std::cell::RefCell;
 
-use keyward_cedar::Action;
-use keyward_kv::SecretRecord;
-use keyward_model::SecretUri;
+use keyward_kv::{Attributes, to_stored};
 use keyward_model::event::{EventKind, EventOutcome};
-use keyward_policy::{Ask, Operation as Verb, Parameters};
-use serde_json::{Value, json};
+use keyward_model::{SecretBytes, SecretUri};
+use keyward_policy::Operation as Verb;
 
 use super::input::{Copy, Operation, key};
+use crate::core::authorization::{
+    Authorization, Authorizer, Change, Read, ReadMetadata, Reason, SecretOperation, VersionSelector, Versions,
+};
 use crate::core::context::Context;
-use crate::core::decision::Question;
-use crate::core::provider::Allowed;
 use crate::core::record::{Facts, Others};
 use crate::core::refusal::Refusal;
-use crate::engines::kv2::{self, Versions};
+use crate::faces::input::{signed, whole_value};
+use crate::secrets::SecretStore;
 
-/// The records of what one operation does: each act on a secret has one.
+/// The audit records of one operation: one for each act on a secret.
 pub(super) struct Records([RefCell<Facts>; 5]);
 
-/// That an operation may be done.
-pub(super) enum Proof<'a> {
-    /// What is done to one secret.
-    One(Allowed<'a>),
-    /// What is done to two.
-    Copy(Box<OfCopy<'a>>),
+/// An operation that may run.
+pub(super) enum Authorized<'a> {
+    /// `read_metadata`.
+    Metadata(Authorization<'a, ReadMetadata>),
+    /// A change of one secret.
+    Change(Authorization<'a, Change>),
+    /// `copy` and `move`.
+    Copy(Box<AuthorizedCopy<'a>>),
 }
 
-/// That a secret may come to another place.
-pub(super) struct OfCopy<'a> {
-    /// The values are read,
-    pub(super) read: Allowed<'a>,
-    /// and written.
-    pub(super) write: Allowed<'a>,
-    /// What is known of the source is read, where that is needed.
-    pub(super) known: Option<Allowed<'a>>,
-    /// The source is deleted afterwards, if it moves.
-    pub(super) delete: Option<Allowed<'a>>,
-    /// The caller may find out what the destination has.
-    pub(super) compare: Option<Allowed<'a>>,
+/// The authorizations for the parts of a copy.
+pub(super) struct AuthorizedCopy<'a> {
+    /// The request.
+    pub(super) copy: &'a Copy,
+    /// Of the named version of the source, or its current one.
+    pub(super) read: Authorization<'a, Read>,
+    /// Of the destination. The values are authorized when they are known.
+    pub(super) write: Authorization<'a, Change>,
+    /// Of the source, for all versions or for the labels.
+    pub(super) metadata: Option<Authorization<'a, ReadMetadata>>,
+    /// Of the source of a move.
+    pub(super) delete: Option<Authorization<'a, Change>>,
+    /// Of the destination, if the caller may read it: to find that a copy is there already.
+    pub(super) compare: Option<Authorization<'a, Read>>,
 }
 
 impl Records {
@@ -55,158 +60,182 @@ impl Records {
     }
 }
 
+impl Authorized<'_> {
+    /// Whether this server stores all secrets of the operation.
+    pub(super) fn is_local(&self) -> bool {
+        match self {
+            Self::Metadata(metadata) => metadata.mount().is_local(),
+            Self::Change(change) => change.mount().is_local(),
+            Self::Copy(copy) => copy.read.mount().is_local() && copy.write.mount().is_local(),
+        }
+    }
+}
+
 /// Decides about one operation.
 ///
 /// # Errors
-/// It may not be done, which has a record by then; or nothing can be decided.
+/// It is not allowed, which has a record by then; or nothing can be decided.
 pub(super) async fn decide<'a>(
     context: &Context<'a>,
-    operation: &Operation<'_>,
-    purpose: Option<&str>,
+    authorizer: Authorizer<'a>,
+    operation: &'a Operation<'_>,
     records: &'a Records,
-) -> Result<Proof<'a>, Refusal> {
-    let ask = Asking { context, purpose, operation };
-    let (action, kind, uri, expected) = match operation {
-        Operation::Copy(copy) => return ask.copy(copy, records).await,
-        Operation::Set { uri, expected, .. } => (Action::Write, EventKind::VersionCreated, uri, *expected),
-        Operation::Delete { uri, .. } => (Action::Delete, EventKind::SecretDeleted, uri, None),
-        Operation::Undelete { uri, .. } => (Action::Undelete, EventKind::SecretUndeleted, uri, None),
-        Operation::Destroy { uri, .. } => (Action::Destroy, EventKind::VersionDestroyed, uri, None),
-        Operation::ReadMetadata { uri } => (Action::ReadMetadata, EventKind::MetadataRead, uri, None),
+) -> Result<Authorized<'a>, Refusal> {
+    let (decider, [facts, ..]) = (Decider { context, authorizer }, &records.0);
+    let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
+    let (kind, uri, change) = match operation {
+        Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(decider.copy(copy, records).await?))),
+        Operation::ReadMetadata { uri } => {
+            return decider
+                .authorize(EventKind::MetadataRead, uri, ReadMetadata, facts)
+                .await
+                .map(Authorized::Metadata);
+        }
+        Operation::Set { uri, value, expected } => {
+            let cas = expected.map(signed);
+            let change = match key(uri) {
+                Some(key) => Change::SetKey { key, value: SecretBytes::new(value.text().as_bytes().to_vec()), cas },
+                None => Change::write(to_stored(whole_value(*value).expose()), cas),
+            };
+            (EventKind::VersionCreated, uri, change)
+        }
+        Operation::Delete { uri, versions: None } => (EventKind::SecretDeleted, uri, Change::DeleteCurrent),
+        Operation::Delete { uri, versions: Some(versions) } => {
+            (EventKind::SecretDeleted, uri, Change::DeleteVersions(numbers(versions)))
+        }
+        Operation::Undelete { uri, versions } => (EventKind::SecretUndeleted, uri, Change::Undelete(numbers(versions))),
+        Operation::Destroy { uri, versions } => (EventKind::VersionDestroyed, uri, Change::Destroy(numbers(versions))),
     };
-    let [facts, ..] = &records.0;
-    ask.recorded(action, kind, uri, expected, facts).await.map(Proof::One)
+    let change = decider.authorize(kind, uri, change, facts).await?;
+    decider.precheck(uri, &change, SecretStore::check_existence(&change).await).await?;
+    Ok(Authorized::Change(change))
 }
 
-struct Asking<'c, 'a> {
+struct Decider<'c, 'a> {
     context: &'c Context<'a>,
-    purpose: Option<&'c str>,
-    operation: &'c Operation<'c>,
+    authorizer: Authorizer<'a>,
 }
 
-impl<'a> Asking<'_, 'a> {
-    async fn copy(&self, copy: &Copy, records: &'a Records) -> Result<Proof<'a>, Refusal> {
-        let Records([read, write, known, delete, compare]) = records;
+impl<'a> Decider<'_, 'a> {
+    async fn copy(&self, copy: &'a Copy, records: &'a Records) -> Result<AuthorizedCopy<'a>, Refusal> {
+        let Records([read, write, metadata, delete, compare]) = records;
         let (from, to) = (&copy.from, &copy.to);
-        let needs_known = copy.custom || copy.versions == Versions::All;
-        let read = self.recorded(Action::Read, EventKind::SecretPermit, from, None, read).await?;
-        let write = self.recorded(Action::Write, EventKind::VersionCreated, to, copy.expected, write).await?;
-        let known = if needs_known {
-            Some(self.recorded(Action::ReadMetadata, EventKind::MetadataRead, from, None, known).await?)
+        let tables = self.context.worker.tables()?;
+        let is_export = tables.mounts.get(&format!("{}/", to.mount())).is_some_and(|mount| !mount.is_local());
+        let reason = if is_export { Reason::Export } else { Reason::Copy };
+        let read = self.authorize(EventKind::SecretPermit, from, Read::new(copy.version.clone(), reason), read).await?;
+        let first = self.first_write(copy, &read).await?;
+        let write = self.authorize(EventKind::VersionCreated, to, first, write).await?;
+        self.precheck(to, &write, SecretStore::check_existence(&write).await).await?;
+        let metadata = if copy.custom || copy.all {
+            Some(self.authorize(EventKind::MetadataRead, from, ReadMetadata, metadata).await?)
         } else {
             None
         };
         let delete = if copy.moves {
-            Some(self.recorded(Action::Delete, EventKind::SecretDeleted, from, None, delete).await?)
+            Some(self.authorize(EventKind::SecretDeleted, from, Change::DeleteAll, delete).await?)
         } else {
             None
         };
-        // Whoever may not read there only learns that there is something.
-        compare.borrow_mut().set(EventKind::SecretPermit, Action::Read.name(), "kv2");
-        let compare = self.ask(&self.question(Action::Read, to), None, compare).ok();
-        Ok(Proof::Copy(Box::new(OfCopy { read, write, known, delete, compare })))
+        compare.borrow_mut().set(EventKind::SecretPermit, "read", "kv2");
+        let current = Read::new(VersionSelector::Current, Reason::Copy);
+        let compare = self.authorizer.with_record(compare).authorize_uri(to, current).ok();
+        let authorized = AuthorizedCopy { copy, read, write, metadata, delete, compare };
+        self.precheck_history(&authorized).await?;
+        Ok(authorized)
     }
 
-    /// Decides, records a refusal, and remembers it for whoever asks why.
-    async fn recorded(
+    /// The write with which the destination is authorized ahead. It has the source's value only if a parameter rule looks at it.
+    async fn first_write(&self, copy: &Copy, read: &Authorization<'_, Read>) -> Result<Change, Refusal> {
+        let path = format!("{}/data/{}", copy.to.mount(), copy.to.stored_path());
+        // A source that cannot be read yet is reported when the operation runs.
+        let value = if self.authorizer.rights()?.reads_parameters(Verb::Create, &path)
+            || self.authorizer.rights()?.reads_parameters(Verb::Update, &path)
+        {
+            SecretStore::read_unless_gone(read).await.ok().flatten()
+        } else {
+            None
+        };
+        Ok(Change::AddVersions(Box::new(Versions {
+            values: vec![(1, value.unwrap_or_else(|| to_stored(b"{}")))],
+            current: 1,
+            keep_numbers: false,
+            labels: None,
+            classification: Attributes::UNSET.classification,
+            cas: copy.expected.map(signed),
+        })))
+    }
+
+    /// Checks the parts of a copy that depend on the versions and labels which the source has now.
+    async fn precheck_history(&self, authorized: &AuthorizedCopy<'_>) -> Result<(), Refusal> {
+        let AuthorizedCopy { copy, read, write, metadata: Some(metadata), delete, .. } = authorized else {
+            return Ok(());
+        };
+        let Ok(history) = SecretStore::history(metadata).await else { return Ok(()) };
+        if copy.all {
+            let others = || history.readable.iter().copied().filter(|number| *number != history.current);
+            self.precheck(&copy.from, read, SecretStore::authorize_versions(read, others()).map(drop)).await?;
+            // An external store gets one write for each version.
+            if !write.mount().is_local() && others().any(|number| number < history.current) {
+                self.precheck(&copy.to, write, write.check_existence(true)).await?;
+            }
+        }
+        if copy.custom {
+            let checked = SecretStore::check_labels(write, &history.labels, copy.expected == Some(0)).await;
+            self.precheck(&copy.to, write, checked).await?;
+        }
+        if let Some(delete) = delete.as_ref().filter(|_| !history.undeleted.is_empty()) {
+            let numbers = Change::DeleteVersions(history.undeleted.iter().copied().map(signed).collect());
+            self.precheck(&copy.from, delete, delete.reauthorize(numbers).map(drop)).await?;
+        }
+        Ok(())
+    }
+
+    async fn authorize<O: SecretOperation>(
         &self,
-        action: Action,
         kind: EventKind,
         uri: &SecretUri,
-        expected: Option<u64>,
+        operation: O,
         facts: &'a RefCell<Facts>,
-    ) -> Result<Allowed<'a>, Refusal> {
-        let (context, question) = (self.context, self.question(action, uri));
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        let action = operation.action();
         facts.borrow_mut().set(kind, action.name(), "kv2");
-        let asked = self.ask(&question, expected, facts);
-        let Err(refusal) = &asked else { return asked };
-        if !refusal.is_about_an_item() {
-            return asked;
+        match self.authorizer.with_record(facts).authorize_uri(uri, operation) {
+            Err(refusal) if refusal.is_about_an_item() => Err(self.refuse(uri, action, facts, refusal).await),
+            authorized => authorized,
         }
+    }
+
+    /// Refuses the operation if a check ahead of it was denied. Any other failure is left to the operation itself.
+    async fn precheck<O: SecretOperation>(
+        &self,
+        uri: &SecretUri,
+        authorization: &Authorization<'_, O>,
+        checked: Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        match checked {
+            Err(refusal) if refusal.is_denial() => {
+                Err(self.refuse(uri, authorization.operation().action(), authorization.facts(), refusal).await)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Records a refusal, and remembers the first one for whoever asks why.
+    async fn refuse(
+        &self,
+        uri: &SecretUri,
+        action: keyward_cedar::Action,
+        facts: &RefCell<Facts>,
+        refusal: Refusal,
+    ) -> Refusal {
+        let (context, worker) = (self.context, self.context.worker);
         if context.facts().borrow().refused.is_none() {
-            let refused = context.worker.note_refused(context.session()?, context.request, None, Some(&question));
+            let question = self.authorizer.question(uri, action);
+            let refused = worker.note_refused(self.authorizer.session(), context.request, None, Some(&question));
             context.note(|facts| facts.refused = Some(refused));
         }
-        let recorded = context.worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
-        recorded.await?;
-        asked
-    }
-
-    fn question(&self, action: Action, uri: &SecretUri) -> Question<'_> {
-        Question {
-            purpose: self.purpose,
-            key: key(uri).map(Into::into),
-            sender: self.context.permit.sender().proof(),
-            ..Question::of_uri(uri, action)
-        }
-    }
-
-    fn ask(
-        &self,
-        question: &Question<'_>,
-        expected: Option<u64>,
-        facts: &'a RefCell<Facts>,
-    ) -> Result<Allowed<'a>, Refusal> {
-        self.check_parameters(question)?;
-        let allowed = self.context.allow(question, facts);
-        if !matches!(allowed, Err(Refusal::Denied)) {
-            return allowed;
-        }
-        // As on Vault's paths, whoever may only make secrets makes one where there is none.
-        if expected == Some(0) && question.action == Action::Write && !exists(self.context, question)? {
-            let (_, path) = question.acl.clone();
-            let first = Question { acl: (Verb::Create, path), ..question.clone() };
-            return self.context.allow(&first, facts);
-        }
-        allowed
-    }
-
-    /// ACL policies may have rules about parameters: they see those that the same request has on Vault's paths.
-    fn check_parameters(&self, question: &Question<'_>) -> Result<(), Refusal> {
-        let rights = self.context.rights()?;
-        let permits = |parameters: &dyn Parameters| {
-            let (operation, path) = (question.acl.0, &*question.acl.1);
-            rights.acl(&Ask { operation, path, parameters: Some(parameters), wrap_ttl: None }).allowed
-        };
-        if permits(question) && !permits(&AsOnVault(self.operation)) { Err(Refusal::Denied) } else { Ok(()) }
-    }
-}
-
-/// Whether there is a secret that this server keeps. Another store says so by what it does with the write.
-fn exists(context: &Context<'_>, question: &Question<'_>) -> Result<bool, Refusal> {
-    let tables = context.worker.tables()?;
-    let mount = tables.mounts.get(&format!("{}/", question.mount)).filter(|mount| mount.kind == kv2::KIND);
-    let Some(mount) = mount else { return Ok(false) };
-    let keys = context.keys()?;
-    let found = kv2::find_in(context.worker, mount, &keys, &question.path, SecretRecord::decode_unattributed)?;
-    Ok(found.is_some())
-}
-
-/// The parameters of an operation under the names that they have on Vault's paths.
-struct AsOnVault<'a>(&'a Operation<'a>);
-
-impl Parameters for AsOnVault<'_> {
-    fn each(&self, visit: &mut dyn FnMut(&str, &Value) -> bool) {
-        let cas = |expected: &Option<u64>| expected.map(|cas| ("options", json!({ "cas": cas })));
-        let all = match self.0 {
-            Operation::Set { uri, value, expected } => {
-                let value = serde_json::from_str::<Value>(value.text()).unwrap_or_default();
-                let data = match key(uri) {
-                    Some(key) => json!({ key: value }),
-                    None if value.is_object() => value,
-                    None => json!({ "value": value }),
-                };
-                [("data", data)].into_iter().chain(cas(expected)).collect()
-            }
-            Operation::Undelete { versions, .. } | Operation::Destroy { versions, .. } => {
-                vec![("versions", json!(versions))]
-            }
-            Operation::Delete { .. } | Operation::ReadMetadata { .. } | Operation::Copy(_) => Vec::new(),
-        };
-        for (name, value) in &all {
-            if !visit(name, value) {
-                return;
-            }
-        }
+        let recorded = worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
+        recorded.await.err().unwrap_or(refusal)
     }
 }

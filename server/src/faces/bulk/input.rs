@@ -4,8 +4,8 @@ use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, unescape};
 use keyward_wire::json::{Kind, Raw};
 
+use crate::core::authorization::VersionSelector;
 use crate::core::refusal::{Problem, Refusal};
-use crate::engines::kv2::Versions;
 use crate::faces::input::{Members, invalid, purpose};
 
 /// Operations of one request.
@@ -47,8 +47,10 @@ pub(super) struct Copy {
     pub(super) from: SecretUri,
     /// The destination.
     pub(super) to: SecretUri,
-    /// What of it.
-    pub(super) versions: Versions,
+    /// The version of the source that becomes current.
+    pub(super) version: VersionSelector,
+    /// Whether all other readable versions come along.
+    pub(super) all: bool,
     /// Whether its custom metadata come along.
     pub(super) custom: bool,
     /// The version that the destination must have; 0 for none.
@@ -163,10 +165,9 @@ impl Copy {
             return Err(invalid("`from` must name a whole secret: without `#`"));
         }
         let all = flag(item, "all_versions", "`all_versions` must be true or false")?.unwrap_or(moves);
-        let versions = match (from.selector(), all) {
-            (None, true) => Versions::All,
-            (None, false) => Versions::Current,
-            (Some(Selector::Version(number)), false) => Versions::One(u64::from(*number)),
+        let version = match (from.selector(), all) {
+            (None, _) => VersionSelector::Current,
+            (Some(Selector::Version(number)), false) => VersionSelector::Number(u64::from(*number)),
             (Some(_), true) => return Err(invalid("`from` must not name a version where all come along")),
             (Some(Selector::Alias(_)), _) => return Err(invalid("`from` must name a version by its number")),
         };
@@ -176,7 +177,8 @@ impl Copy {
         Ok(Self {
             from,
             to,
-            versions,
+            version,
+            all,
             custom: flag(item, "custom_metadata", "`custom_metadata` must be true or false")?.unwrap_or(moves),
             expected: if item.get("expected_version").is_some() { expected(item)? } else { Some(0) },
             moves,

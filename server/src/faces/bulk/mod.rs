@@ -14,7 +14,7 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-use self::decide::{Proof, Records, decide};
+use self::decide::{Authorized, Records, decide};
 use self::input::{Batch, Operation};
 use self::run::Failed;
 use crate::core::context::Context;
@@ -37,15 +37,19 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
 }];
 
 async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.session()?;
+    let authorizer = context.authorizer()?;
     Query::read(&context.request.query, &[])?;
     let known = ["operations", "continue_on_error", "atomic", "purpose"];
     let batch = Batch::read(Members::of(context.params.body(), &known)?)?;
+    let authorizer = authorizer.with_purpose(batch.purpose.as_deref());
+    if let Some(purpose) = &batch.purpose {
+        context.note(|facts| facts.tell_purpose(purpose));
+    }
     let records: Vec<Records> = batch.operations.iter().map(|_| Records::of(context)).collect();
     let (mut proofs, mut refused) = (Vec::with_capacity(records.len()), Vec::new());
     for (index, (operation, records)) in batch.operations.iter().zip(&records).enumerate() {
-        let proof = match Box::pin(decide(context, operation, batch.purpose.as_deref(), records)).await {
-            Ok(proof) if batch.atomic && !run::is_here(&proof) => Err(Refusal::explained(
+        let proof = match Box::pin(decide(context, authorizer, operation, records)).await {
+            Ok(proof) if batch.atomic && !proof.is_local() => Err(Refusal::explained(
                 Problem::PROVIDER_NOT_SUPPORTED,
                 "`atomic` is for secrets that stand in this server",
             )),
@@ -54,6 +58,7 @@ async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
         };
         refused.extend(proof.as_ref().err().map(|refusal| refusal.of_item(index)));
         proofs.push(proof);
+        tokio::task::yield_now().await;
     }
     if let Some(first) = refused.first().filter(|_| batch.atomic || !batch.continue_on_error) {
         let denied = refused.iter().any(|item| item.problem.is_denial());
@@ -73,18 +78,18 @@ async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
 async fn one_by_one(
     context: &Context<'_>,
     batch: &Batch<'_>,
-    proofs: Vec<Result<Proof<'_>, Refusal>>,
+    proofs: Vec<Result<Authorized<'_>, Refusal>>,
     records: &[Records],
 ) -> Result<Vec<Value>, Refusal> {
     let mark = Mark::of(context.request, &context.session()?.key, &*context.keys()?);
-    let (mut results, mut stopped) = (Vec::with_capacity(proofs.len()), false);
+    let (mut results, mut stopped, mut metadata_bytes) = (Vec::with_capacity(proofs.len()), false, 0);
     for (index, ((operation, proof), records)) in batch.operations.iter().zip(proofs).zip(records).enumerate() {
         let result = match proof {
             Err(refusal) => failure("refused", &refusal.into()),
             Ok(_) if stopped => json!({ "status": "skipped" }),
             Ok(proof) => {
                 let mark = mark.map(|mark| mark.part(index));
-                let done = Box::pin(run::one(context.worker, operation, &proof, mark.as_ref())).await;
+                let done = Box::pin(run::one(&proof, mark.as_ref(), &mut metadata_bytes)).await;
                 if records.begun() {
                     context.note(|facts| facts.begun = true);
                 }
@@ -113,12 +118,13 @@ async fn one_by_one(
 async fn all_or_none(
     context: &Context<'_>,
     operations: &[Operation<'_>],
-    proofs: &[Proof<'_>],
+    proofs: &[Authorized<'_>],
 ) -> Result<Answer, Refusal> {
     let at = Cell::new(0);
-    let facts_of = |proof: &Proof<'_>| match proof {
-        Proof::One(allowed) => vec![allowed.facts().borrow().clone()],
-        Proof::Copy(proof) => {
+    let facts_of = |proof: &Authorized<'_>| match proof {
+        Authorized::Metadata(metadata) => vec![metadata.facts().borrow().clone()],
+        Authorized::Change(change) => vec![change.facts().borrow().clone()],
+        Authorized::Copy(proof) => {
             let write = proof.write.facts().borrow().clone();
             std::iter::once(write).chain(proof.records().map(|facts| facts.borrow().clone())).collect()
         }
@@ -128,7 +134,7 @@ async fn all_or_none(
             let mut results = Vec::with_capacity(operations.len());
             for (index, (operation, proof)) in operations.iter().zip(proofs).enumerate() {
                 at.set(index);
-                results.push(told(index, operation, success(run::within(draft, operation, proof)?)));
+                results.push(told(index, operation, success(run::within(draft, proof)?)));
                 for facts in facts_of(proof) {
                     context.also(draft, facts)?;
                 }
@@ -147,6 +153,7 @@ async fn all_or_none(
     // What changed nothing was carried by no command.
     let (outcome, code) = match &written {
         Ok(_) => (EventOutcome::Success, None),
+        Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code)),
         Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code)),
     };
     if !context.facts().borrow().begun {

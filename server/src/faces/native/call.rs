@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use keyward_kv::{Scope, Status};
 use keyward_model::event::EventKind;
-use keyward_model::{Id, Table, secret_uri};
+use keyward_model::{Id, secret_uri};
 use keyward_policy::{Operation, Parameters};
 use keyward_wire::fields::Params;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::core::app::{Tables, Worker};
+use crate::core::authorization::{
+    Change, KvRequest, KvRoute, Lifecycle, List, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
+};
 use crate::core::context::Context;
 use crate::core::endpoint::{Call, Reply, Wanted};
 use crate::core::mounts::{HERE, Mount, OWN_SCHEME};
@@ -19,10 +22,10 @@ use crate::core::record::Facts;
 use crate::core::references;
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::request::Request;
-use crate::engines::kv2;
-use crate::faces::native::reading::{Pick, Reading};
+use crate::faces::native::reading::Reading;
 use crate::faces::native::route::{self, Action, Named};
-use crate::faces::native::{elsewhere, read};
+use crate::faces::native::{elsewhere, read, write};
+use crate::secrets::{KV2, lookup};
 
 /// A call, checked as far as text goes.
 #[derive(Debug)]
@@ -50,13 +53,15 @@ pub(super) struct Place {
     pub(super) secret: Option<Id>,
 }
 
-/// The path and the operation of the KV v2 mount that mean what the call means.
+/// The request on a KV version 2 route that a call equals.
 #[derive(Debug)]
 struct Asked {
     /// As in `secret/data/prod/db`.
-    pub path: String,
-    /// What is done there.
-    pub operation: Operation,
+    acl_path: String,
+    /// The path below the mount; that of a folder with its slash.
+    secret_path: String,
+    route: KvRoute,
+    action: keyward_cedar::Action,
 }
 
 impl Place {
@@ -77,14 +82,25 @@ impl Understood {
     ///
     /// # Errors
     /// A problem of the text; [`Refusal::Denied`] for an id that stands for nothing.
-    fn read(worker: &Worker, request: &Request, params: &Params<'_>, facts: &mut Facts) -> Result<Self, Refusal> {
+    fn parse(worker: &Worker, request: &Request, params: &Params<'_>, facts: &mut Facts) -> Result<Self, Refusal> {
         facts.kind = EventKind::UriRejected;
         let (action, named) = route::read(request, params)?;
-        describe(&action, facts);
+        let (route, rule_action) = route_of(&action, params)?;
+        describe(&action, rule_action, facts);
         let tables = worker.tables()?;
         let keys = worker.app.barrier.keyring()?;
         let place = match named {
-            Named::Id(id) => place_of(worker, &tables, id, facts)?,
+            Named::Id(id) => match place_of(worker, &tables, id)? {
+                Some(place) => place,
+                // A grant replaces the decision. It covers no empty URI, so it is refused as for any other secret.
+                None if request.presents_grant => {
+                    Place { mount: None, name: String::new(), path: String::new(), secret: Some(id) }
+                }
+                None => {
+                    facts.kind = EventKind::SecretDeny;
+                    return Err(Refusal::Denied);
+                }
+            },
             Named::Path { mount, path } => {
                 secret_uri::check_mount(&mount)?;
                 if !path.is_empty() && secret_uri::kv2(&mount, &path).is_none() {
@@ -112,9 +128,16 @@ impl Understood {
         };
         let (mount, path) = (format!("{}/", place.name), format!("{}{}", place.path, slash(&action, &place)));
         let scheme = place.mount.as_ref().map_or(OWN_SCHEME, |mount| mount.scheme());
-        facts.resource_ref = Some(references::reference(&keys, &format!("{scheme}://"), &mount, &path));
+        if !place.name.is_empty() {
+            facts.resource_ref = Some(references::reference(&keys, &format!("{scheme}://"), &mount, &path));
+        }
         facts.provider = place.mount.as_ref().map_or(HERE, |mount| mount.keeper());
-        let asked = asked(&action, &place);
+        let asked = Asked {
+            acl_path: format!("{mount}{}/{path}", route.family),
+            secret_path: path,
+            route,
+            action: rule_action,
+        };
         Ok(Self { action, place, asked, held: RefCell::default() })
     }
 }
@@ -122,23 +145,40 @@ impl Understood {
 /// Understands a request of this face.
 ///
 /// # Errors
-/// As [`Understood::read`].
+/// As [`Understood::parse`].
 pub(super) fn read(
     worker: &Worker,
     request: &Request,
     params: &Params<'_>,
     facts: &mut Facts,
 ) -> Result<Box<dyn Call>, Refusal> {
-    Ok(Box::new(Understood::read(worker, request, params, facts)?))
+    Ok(Box::new(Understood::parse(worker, request, params, facts)?))
 }
 
 impl Call for Understood {
     fn path(&self) -> &str {
-        &self.asked.path
+        &self.asked.acl_path
     }
 
     fn operation(&self) -> Operation {
-        self.asked.operation
+        self.asked.route.verb
+    }
+
+    fn action(&self) -> keyward_cedar::Action {
+        self.asked.action
+    }
+
+    fn secret(&self) -> (&str, Option<Id>) {
+        (&self.asked.secret_path, self.place.secret)
+    }
+
+    fn read(&self) -> Option<Read> {
+        let Action::Read(Reading { pick, key, .. }) = &self.action else { return None };
+        Some(Read { version: pick.clone(), key: key.clone(), reason: Reason::Disclose })
+    }
+
+    fn change(&self, params: &Params<'_>) -> Option<Change> {
+        write::change_of(&self.action, params)
     }
 
     fn mount(&self) -> Option<&Arc<Mount>> {
@@ -158,8 +198,8 @@ impl Call for Understood {
 
     fn look<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a, ()> {
         match &self.action {
-            Action::Read(reading) if self.is_elsewhere() => Box::pin(elsewhere::look(context, self, reading)),
-            Action::Read(reading) => Box::pin(ready(read::look(context, self, reading))),
+            Action::Read(_) if self.is_elsewhere() => Box::pin(elsewhere::look(context, self)),
+            Action::Read(reading) => Box::pin(ready(read::look(context, reading))),
             _ => Box::pin(ready(Ok(()))),
         }
     }
@@ -169,75 +209,76 @@ impl Call for Understood {
     }
 }
 
-/// The place that an id stands for.
-fn place_of(worker: &Worker, tables: &Tables, id: Id, facts: &mut Facts) -> Result<Place, Refusal> {
-    let found = worker.app.barrier.read(worker.reader(), Table::SecretIds, &id.0)?.and_then(|opened| {
-        let (mount, path) = opened.body.expose().split_at_checked(16)?;
-        let mount = tables.mounts.iter().find(|known| known.id.0 == mount && known.kind == kv2::KIND)?;
-        let (name, path) = (mount.path.strip_suffix('/')?, std::str::from_utf8(path).ok()?);
-        secret_uri::kv2(name, path)?; // a secret that has no URI is not on this face
-        let (name, path) = (name.to_owned(), path.to_owned());
-        Some(Place { mount: Some(Arc::clone(mount)), name, path, secret: Some(id) })
-    });
-    found.ok_or_else(|| {
-        facts.kind = EventKind::SecretDeny;
-        Refusal::Denied
-    })
+/// The place of the secret with an id. Policies decide about that.
+fn place_of(worker: &Worker, tables: &Tables, id: Id) -> Result<Option<Place>, Refusal> {
+    #[expect(clippy::disallowed_methods, reason = "an unknown id is refused like one that the caller may not use")]
+    let found = lookup::locate(worker, id)?;
+    Ok(found.and_then(|(mount, path)| {
+        let mount = tables.mounts.iter().find(|known| known.id == mount && known.kind == KV2)?;
+        let name = mount.path.strip_suffix('/')?;
+        secret_uri::kv2(name, &path)?; // this API has only secrets with a URI
+        Some(Place { mount: Some(Arc::clone(mount)), name: name.to_owned(), path, secret: Some(id) })
+    }))
 }
 
-fn describe(action: &Action, facts: &mut Facts) {
-    let (kind, name) = match action {
-        Action::Create(..) => (EventKind::SecretCreated, "write"),
-        Action::Write { .. } => (EventKind::VersionCreated, "write"),
-        Action::Read(_) => (EventKind::SecretPermit, "read"),
-        Action::Show(_) => (EventKind::MetadataRead, "read_metadata"),
-        Action::List { .. } => (EventKind::Listed, "list"),
-        Action::Point { .. } | Action::Unpoint { .. } => (EventKind::AliasMoved, "promote"),
-        Action::Disable(..) | Action::Enable(_) => (EventKind::VersionStatusChanged, "administer"),
-        Action::Destroy(_) => (EventKind::VersionDestroyed, "destroy"),
-        Action::Delete(_) => (EventKind::SecretDeleted, "delete"),
-        Action::Undelete(_) => (EventKind::SecretUndeleted, "undelete"),
-        Action::Own(_) => (EventKind::OwnerChanged, "owner_update"),
-        Action::Classify { .. } => (EventKind::MetadataChanged, "administer"),
-    };
-    facts.set(kind, name, "kv2");
-    match action {
-        Action::Write { status, .. } => facts.version_status = Some(status.name()),
-        Action::Read(Reading { pick: Pick::Version(number), .. }) => facts.version = Some(*number),
-        Action::Read(Reading { pick: Pick::Alias(name), .. }) | Action::Unpoint { name, .. } => {
-            facts.alias = Some(name.clone());
-        }
-        Action::Point { name, version, .. } => {
-            facts.alias = Some(name.clone());
-            facts.version = Some(*version);
-            facts.version_status = (name == "current").then_some(Status::Current.name());
-        }
-        Action::Disable(number, _) => (facts.version, facts.version_status) = (Some(*number), Some("DISABLED")),
-        Action::Destroy(number) => (facts.version, facts.version_status) = (Some(*number), Some("DESTROYED")),
-        Action::Enable(number) | Action::Delete(Scope::Version(number)) | Action::Undelete(Scope::Version(number)) => {
-            facts.version = Some(*number)
-        }
-        _ => {}
+/// The KV route that policies decide about, and the action that rules do.
+fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_cedar::Action), Refusal> {
+    fn of(operation: &impl SecretOperation) -> Option<(KvRoute, keyward_cedar::Action)> {
+        Some((*operation.routes().first()?, operation.action()))
     }
+    let found = match action {
+        Action::Read(_) => of(&Read::new(VersionSelector::Current, Reason::Disclose)),
+        Action::Show(_) => of(&ReadMetadata),
+        Action::List { .. } => of(&List::Folder),
+        _ => write::change_of(action, params).and_then(|change| of(&change)),
+    };
+    found.ok_or_else(|| Refusal::internal("a call equals no KV request"))
 }
 
-/// The KV v2 path and operation of the same meaning.
-fn asked(action: &Action, place: &Place) -> Asked {
-    let (family, operation) = match action {
-        Action::Create(..) => ("data", Operation::Create),
-        Action::Write { .. } => ("data", Operation::Update),
-        Action::Read(_) => ("data", Operation::Read),
-        Action::Show(_) => ("metadata", Operation::Read),
-        Action::List { .. } => ("metadata", Operation::List),
-        Action::Point { .. } | Action::Unpoint { .. } => ("aliases", Operation::Update),
-        Action::Disable(..) | Action::Enable(_) | Action::Own(_) | Action::Classify { .. } => {
-            ("metadata", Operation::Update)
+/// Fills in the audit record.
+fn describe(action: &Action, rule_action: keyward_cedar::Action, facts: &mut Facts) {
+    let kind = match action {
+        Action::Create(..) => EventKind::SecretCreated,
+        Action::Show(_) => EventKind::MetadataRead,
+        Action::List { .. } => EventKind::Listed,
+        Action::Write { status, .. } => {
+            facts.version_status = Some(status.name());
+            EventKind::VersionCreated
         }
-        Action::Destroy(_) => ("destroy", Operation::Update),
-        Action::Delete(_) => ("data", Operation::Delete),
-        Action::Undelete(_) => ("undelete", Operation::Update),
+        Action::Read(Reading { pick, .. }) => {
+            match pick {
+                VersionSelector::Current => {}
+                VersionSelector::Number(number) => facts.version = Some(*number),
+                VersionSelector::Alias(name) => facts.alias = Some(name.clone()),
+            }
+            EventKind::SecretPermit
+        }
+        Action::Lifecycle(change) => describe_lifecycle(change, facts),
     };
-    Asked { path: format!("{}/{family}/{}{}", place.name, place.path, slash(action, place)), operation }
+    facts.set(kind, rule_action.name(), "kv2");
+}
+
+fn describe_lifecycle(change: &Lifecycle, facts: &mut Facts) -> EventKind {
+    let number = |scope: &Scope| if let Scope::Version(number) = scope { Some(*number) } else { None };
+    let (kind, version, status) = match change {
+        Lifecycle::SetAlias { name, version, .. } => {
+            facts.alias = Some(name.clone());
+            (EventKind::AliasMoved, Some(*version), (name == "current").then_some(Status::Current))
+        }
+        Lifecycle::RemoveAlias { name, .. } => {
+            facts.alias = Some(name.clone());
+            (EventKind::AliasMoved, None, None)
+        }
+        Lifecycle::Disable(number, _) => (EventKind::VersionStatusChanged, Some(*number), Some(Status::Disabled)),
+        Lifecycle::Enable(number) => (EventKind::VersionStatusChanged, Some(*number), None),
+        Lifecycle::Destroy(number) => (EventKind::VersionDestroyed, Some(*number), Some(Status::Destroyed)),
+        Lifecycle::Delete(scope) => (EventKind::SecretDeleted, number(scope), None),
+        Lifecycle::Undelete(scope) => (EventKind::SecretUndeleted, number(scope), None),
+        Lifecycle::SetOwner(_) => (EventKind::OwnerChanged, None, None),
+        Lifecycle::Classify { .. } => (EventKind::MetadataChanged, None, None),
+    };
+    (facts.version, facts.version_status) = (version, status.map(Status::name));
+    kind
 }
 
 /// How the path ends: that of a folder with a slash.
@@ -253,36 +294,13 @@ struct KvParameters<'a> {
 
 impl Parameters for KvParameters<'_> {
     fn each(&self, visit: &mut dyn FnMut(&str, &Value) -> bool) {
-        let all = match &self.call.action {
-            Action::Read(Reading { pick: Pick::Version(number), .. }) => vec![("version", json!(number.to_string()))],
-            Action::Read(Reading { pick: Pick::Alias(name), .. }) => vec![("alias", json!(name))],
-            Action::Own(team) => vec![("owner_team", json!(team))],
-            Action::Classify { classification, egress_only } => {
-                let egress_only = egress_only.map(|only| ("egress_only", json!(only)));
-                [("classification", json!(classification))].into_iter().chain(egress_only).collect()
-            }
-            Action::Write { expected, .. } => {
-                let value = self.params.body().and_then(|body| body.get("value"));
-                let value = value.and_then(|raw| serde_json::from_str::<Value>(raw.text()).ok()).unwrap_or_default();
-                let data = if value.is_object() { value } else { json!({ "value": value }) };
-                let options = expected.map(|cas| ("options", json!({ "cas": cas })));
-                [("data", data)].into_iter().chain(options).collect()
-            }
-            Action::Point { name, version, expected, .. } => vec![
-                ("alias", json!(name)),
-                ("version", json!(version)),
-                ("expected_previous_version", json!(expected.version)),
-            ],
-            Action::Unpoint { name, expected } => {
-                vec![("alias", json!(name)), ("expected_previous_version", json!(expected.version))]
-            }
-            Action::Destroy(number) | Action::Undelete(Scope::Version(number)) => vec![("versions", json!([number]))],
-            _ => Vec::new(),
-        };
-        for (name, value) in &all {
-            if !visit(name, value) {
-                return;
-            }
+        let (route, index, versioned) = (self.call.asked.route, 0, true);
+        if let Some(read) = self.call.read() {
+            KvRequest { operation: &read, route, index, versioned }.each(visit);
+        } else if let Some(change) = self.call.change(self.params) {
+            KvRequest { operation: &change, route, index, versioned }.each(visit);
+        } else if matches!(self.call.action, Action::List { .. }) {
+            KvRequest { operation: &List::Folder, route, index, versioned }.each(visit);
         }
     }
 }

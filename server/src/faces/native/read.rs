@@ -1,33 +1,27 @@
 //! What this face tells: values, what is known about a secret, lists.
 
-use keyward_kv::{Attribution, Client, Resolution, SecretRecord, Selector, Status, Version};
+use keyward_kv::{Attribution, Client, SecretRecord, Status, Version};
 use keyward_model::event::Ulid;
-use keyward_model::{Id, Timestamp};
-use keyward_policy::Operation;
+use keyward_model::{SecretBytes, Timestamp};
 use keyward_policy::grant::Grant;
 use keyward_wire::answer::{Answer, Form};
-use keyward_wire::json::{Raw, write_string};
+use keyward_wire::json::write_string;
 use serde_json::{Map, Value, json};
 
+use crate::core::authorization::{List, Read, ReadMetadata, VersionSelector};
 use crate::core::context::Context;
-use crate::core::endpoint::Call;
-use crate::core::mounts::Mount;
 use crate::core::refusal::{Problem, Refusal};
-use crate::engines::kv2;
 use crate::faces::native::call::Understood;
-use crate::faces::native::reading::{Pick, Reading};
+use crate::faces::native::reading::Reading;
 use crate::faces::native::route::View;
+use crate::secrets::{FoundVersion, SecretStore, VersionValue};
 
 /// The value of a version, or of one of its keys.
 ///
 /// # Errors
 /// No such secret, version or key; the version is deleted, disabled or destroyed.
 pub(super) fn value(context: &Context<'_>, call: &Understood, reading: &Reading) -> Result<Answer, Refusal> {
-    let keys = context.keys()?;
-    let found = of(call, kv2::find(context, &keys, &call.place.path)?)?;
-    let record = &found.record;
-    let version = resolve(context, record, &reading.pick)?;
-    let stored = kv2::value_of(&keys, &found, version)?;
+    let (record, version, stored) = resolve(context, reading)?;
     let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
     let (number, status, created) = (version.number, version.status.name(), moment(version.created));
     let told = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
@@ -35,25 +29,19 @@ pub(super) fn value(context: &Context<'_>, call: &Understood, reading: &Reading)
     out.extend_from_slice(b"{\"secretId\":\"");
     record.id.write_uuid(&mut out);
     out.extend_from_slice(b"\",");
-    answer(context, call, reading, out, &told, stored)
+    Ok(answer(context, call, reading, out, &told, stored))
 }
 
-/// The answer to a read of `stored`, a JSON object. `out` has its first members, `version` is what is told of the version.
-///
-/// # Errors
-/// It has no such key.
+/// The answer to a read. `shown` is the JSON text of the value or of its one key; `out` has the first members, `version` those
+/// about the version.
 pub(super) fn answer(
     context: &Context<'_>,
     call: &Understood,
     reading: &Reading,
     mut out: Vec<u8>,
     version: &str,
-    stored: &str,
-) -> Result<Answer, Refusal> {
-    let shown = match &reading.key {
-        None => stored,
-        Some(key) => Raw::trusted(stored).get(key).ok_or(Refusal::Problem(Problem::SECRET_KEY_NOT_FOUND))?.text(),
-    };
+    shown: &str,
+) -> Answer {
     out.extend_from_slice(b"\"uri\":");
     match &reading.uri {
         Some(uri) => write_string(&mut out, uri),
@@ -78,7 +66,7 @@ pub(super) fn answer(
         member(&mut out, "grant", &told(grant).to_string());
     }
     out.extend_from_slice(b"}\n");
-    Ok(Answer::new(200, Form::Bare(out)))
+    Answer::new(200, Form::Bare(out))
 }
 
 /// What is told of the decision where a URI names the secret.
@@ -115,10 +103,8 @@ fn told(grant: &Grant) -> Value {
 ///
 /// # Errors
 /// As [`value`].
-pub(super) fn look(context: &Context<'_>, call: &Understood, reading: &Reading) -> Result<(), Refusal> {
-    let keys = context.keys()?;
-    let found = of(call, kv2::find(context, &keys, &call.place.path)?)?;
-    resolve(context, &found.record, &reading.pick).map(drop)
+pub(super) fn look(context: &Context<'_>, reading: &Reading) -> Result<(), Refusal> {
+    resolve(context, reading).map(drop)
 }
 
 /// A secret, its versions or its aliases, without any value.
@@ -126,8 +112,8 @@ pub(super) fn look(context: &Context<'_>, call: &Understood, reading: &Reading) 
 /// # Errors
 /// No such secret.
 pub(super) fn show(context: &Context<'_>, call: &Understood, view: View) -> Result<Answer, Refusal> {
-    let keys = context.keys()?;
-    let record = of(call, kv2::find_attributed(context, &keys, &call.place.path)?)?.record;
+    let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?;
+    let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
     let now = context.worker.app.barrier.judged_at();
     let id = record.id.to_uuid();
     let body = match view {
@@ -171,51 +157,29 @@ pub(super) fn owner_team(record: &SecretRecord) -> Option<&String> {
 ///
 /// # Errors
 /// A row cannot be read.
-pub(super) fn list(
+pub(super) async fn list(
     context: &Context<'_>,
     call: &Understood,
-    mount: &Mount,
     after: &str,
     limit: usize,
 ) -> Result<Answer, Refusal> {
-    let keys = context.keys()?;
-    let names = kv2::secrets(mount).list(&keys, context.reader(), &call.place.path)?;
-    listed(context, call, names, after, limit, |path| Ok(kv2::find(context, &keys, path)?.map(|found| found.record.id)))
-}
-
-/// The answer to a list of a folder with these names. `id_of` finds the id of a secret.
-///
-/// # Errors
-/// As `id_of`.
-pub(super) fn listed(
-    context: &Context<'_>,
-    call: &Understood,
-    mut names: Vec<String>,
-    after: &str,
-    limit: usize,
-    id_of: impl Fn(&str) -> Result<Option<Id>, Refusal>,
-) -> Result<Answer, Refusal> {
-    let (folder, rights) = (&call.place.path, context.rights()?);
-    if let Some(filter) = context.permit.keys_filter() {
-        names.retain(|name| rights.show(filter, call.path(), name));
-    }
+    let listing = context.authorization::<List>()?;
+    let mut names = SecretStore::list(&listing).await?;
     names.retain(|name| name.as_str() > after);
-    let cap = context.permit.pagination_limit().and_then(|cap| usize::try_from(cap).ok()).filter(|cap| *cap > 0);
-    let limit = cap.map_or(limit, |cap| cap.min(limit));
+    let limit = listing.pagination_limit().map_or(limit, |cap| cap.min(limit));
     let next = names.get(limit.saturating_sub(1)).filter(|_| names.len() > limit).cloned();
     names.truncate(limit);
     let (mut secrets, mut prefixes) = (Vec::new(), Vec::new());
     for name in names {
-        let path = if folder.is_empty() { name } else { format!("{folder}/{name}") };
+        let path = format!("{}{name}", listing.path());
         let Some(uri) = call.place.uri(&path) else { continue };
         if path.ends_with('/') {
             prefixes.push(uri);
             continue;
         }
-        let metadata = format!("{}/metadata/{path}", call.place.name);
-        let known = if rights.permit(Operation::Read, &metadata) { id_of(&path)? } else { None };
-        secrets.push(match known {
-            Some(id) => json!({ "uri": uri, "secretId": id.to_uuid() }),
+        let record = if call.is_elsewhere() { None } else { SecretStore::listed_record(&listing, &name)? };
+        secrets.push(match record {
+            Some(record) => json!({ "uri": uri, "secretId": record.id.to_uuid() }),
             None => json!({ "uri": uri }),
         });
     }
@@ -229,51 +193,24 @@ pub(super) fn moment(at: Timestamp) -> String {
     format!("{}.{millis:03}Z", second.trim_end_matches('Z'))
 }
 
-/// What was found at the call's path, if it is the call's secret.
-fn of<'a>(call: &Understood, found: Option<kv2::Found<'a>>) -> Result<kv2::Found<'a>, Refusal> {
-    let expected = |id: Id| call.place.secret.is_none_or(|wanted| wanted == id);
-    found.filter(|found| expected(found.record.id)).ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))
-}
-
-/// The version that is meant, if its value may be read. A pinned read never falls forward or back.
-fn resolve<'a>(context: &Context<'_>, record: &'a SecretRecord, pick: &Pick) -> Result<&'a Version, Refusal> {
-    let selector = match pick {
-        Pick::Current => Selector::Current,
-        Pick::Version(number) => Selector::Version(*number),
-        Pick::Alias(name) => Selector::Alias(name),
-    };
+/// The version that a call reads, with its value. A pinned read never falls back to another version.
+fn resolve(context: &Context<'_>, reading: &Reading) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
+    let FoundVersion { record, version, value } = SecretStore::read_version(&context.authorization::<Read>()?)?;
     let now = context.worker.app.barrier.judged_at();
-    let note = |version: &Version| {
-        context.note(|facts| {
-            facts.version = Some(version.number);
-            facts.version_status = Some(version.status_at(now).name());
-        });
+    context.note(|facts| facts.version_status = Some(version.status_at(now).name()));
+    let may_be_pending = match &reading.pick {
+        VersionSelector::Current => false,
+        VersionSelector::Number(_) => true,
+        VersionSelector::Alias(name) => !matches!(name.as_str(), "current" | "previous"),
     };
-    let problem = match record.resolve(selector, now) {
-        Resolution::Live(version) => {
-            note(version);
-            let named = match pick {
-                Pick::Current => false,
-                Pick::Version(_) => true,
-                Pick::Alias(name) => !matches!(name.as_str(), "current" | "previous"),
-            };
-            if named || version.status != Status::Pending {
-                return Ok(version);
-            }
-            Problem::SECRET_VERSION_NOT_FOUND
+    Err(Refusal::Problem(match value {
+        VersionValue::Live(value) if may_be_pending || version.status != Status::Pending => {
+            return Ok((record, version, value));
         }
-        Resolution::Deleted(version) => {
-            note(version);
-            Problem::SECRET_VERSION_DELETED
-        }
-        Resolution::Destroyed(version) => {
-            note(version);
-            Problem::SECRET_VERSION_DESTROYED
-        }
-        Resolution::Disabled => Problem::SECRET_VERSION_DISABLED,
-        Resolution::Absent => Problem::SECRET_VERSION_NOT_FOUND,
-    };
-    Err(Refusal::Problem(problem))
+        VersionValue::Live(_) => Problem::SECRET_VERSION_NOT_FOUND,
+        VersionValue::Deleted => Problem::SECRET_VERSION_DELETED,
+        VersionValue::Destroyed => Problem::SECRET_VERSION_DESTROYED,
+    }))
 }
 
 fn described(version: &Version, now: Timestamp) -> Value {

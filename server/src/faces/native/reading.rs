@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use keyward_model::secret_uri::{self, Form, SecretUri, Selector};
 
+use crate::core::authorization::VersionSelector;
 use crate::core::endpoint::Wanted;
 use crate::core::refusal::{Problem, Refusal};
 use crate::faces::input::{self, Members, invalid};
@@ -15,24 +16,13 @@ use crate::faces::native::route::Named;
 #[derive(Debug)]
 pub(super) struct Reading {
     /// The version.
-    pub(super) pick: Pick,
+    pub(super) pick: VersionSelector,
     /// One entry of the value; `None` for all.
     pub(super) key: Option<String>,
     /// What for.
     pub(super) purpose: Option<String>,
     /// The canonical URI of all that, where the request gave it.
     pub(super) uri: Option<String>,
-}
-
-/// Which version.
-#[derive(Debug)]
-pub(super) enum Pick {
-    /// What `current` points to.
-    Current,
-    /// A number.
-    Version(u64),
-    /// An alias.
-    Alias(String),
 }
 
 impl Reading {
@@ -55,9 +45,9 @@ impl Reading {
         }
         let uri = SecretUri::parse(uri, Form::Secret)?;
         let pick = match uri.selector() {
-            None => Pick::Current,
-            Some(Selector::Version(number)) => Pick::Version(u64::from(*number)),
-            Some(Selector::Alias(name)) => Pick::Alias(name.clone()),
+            None => VersionSelector::Current,
+            Some(Selector::Version(number)) => VersionSelector::Number(u64::from(*number)),
+            Some(Selector::Alias(name)) => VersionSelector::Alias(name.clone()),
         };
         let key = uri.key().map(|key| secret_uri::unescape(key).unwrap_or_default());
         Ok((Self { pick, key, purpose: input::purpose(body)?, uri: Some(uri.to_string()) }, Named::Uri(uri)))
@@ -66,9 +56,9 @@ impl Reading {
     /// What rules look at, and what a grant must be for.
     pub(super) fn wanted(&self, place: &Place) -> Wanted<'_> {
         let (version, alias) = match &self.pick {
-            Pick::Current => (None, Some("current")),
-            Pick::Version(number) => (Some(*number), None),
-            Pick::Alias(name) => (None, Some(name.as_str())),
+            VersionSelector::Current => (None, Some("current")),
+            VersionSelector::Number(number) => (Some(*number), None),
+            VersionSelector::Alias(name) => (None, Some(name.as_str())),
         };
         let uri = self.uri.as_deref().map_or_else(|| Cow::Owned(self.spelled(place)), Cow::Borrowed);
         Wanted { uri, purpose: self.purpose.as_deref(), key: self.key.as_deref(), version, alias }
@@ -83,9 +73,9 @@ impl Reading {
         }
         // To write to a text does not fail.
         let _ = match &self.pick {
-            Pick::Version(number) => write!(uri, "?version={number}"),
-            Pick::Alias(name) if name != "current" => write!(uri, "?alias={name}"),
-            Pick::Current | Pick::Alias(_) => Ok(()),
+            VersionSelector::Number(number) => write!(uri, "?version={number}"),
+            VersionSelector::Alias(name) if name != "current" => write!(uri, "?alias={name}"),
+            VersionSelector::Current | VersionSelector::Alias(_) => Ok(()),
         };
         uri
     }
@@ -101,10 +91,10 @@ mod tests {
     fn one_value_has_one_uri_however_it_is_named() {
         let place = Place { mount: None, name: "secret".into(), path: "prod/my app".into(), secret: None };
         for (pick, key, uri) in [
-            (Pick::Current, None, ""),
-            (Pick::Alias("current".into()), Some("a b"), "#a%20b"),
-            (Pick::Alias("next".into()), None, "?alias=next"),
-            (Pick::Version(3), Some("k"), "#k?version=3"),
+            (VersionSelector::Current, None, ""),
+            (VersionSelector::Alias("current".into()), Some("a b"), "#a%20b"),
+            (VersionSelector::Alias("next".into()), None, "?alias=next"),
+            (VersionSelector::Number(3), Some("k"), "#k?version=3"),
         ] {
             let uri = format!("keyward+kv2://secret/prod/my%20app{uri}");
             let named = Reading { pick, key: key.map(str::to_owned), purpose: Some("charge".into()), uri: None };

@@ -11,7 +11,8 @@ use keyward_wire::fields::Params;
 use keyward_wire::json::Kind as Json;
 
 use super::folder;
-use super::reading::{Pick, Reading};
+use super::reading::Reading;
+use crate::core::authorization::{Lifecycle, VersionSelector};
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::request::{Request, YIELDED};
 use crate::faces::input::{self, Members, Query, invalid};
@@ -38,24 +39,8 @@ pub(super) enum Action {
     Show(View),
     /// The names in a folder.
     List { after: String, limit: usize },
-    /// An alias points to a version.
-    Point { name: String, version: u64, expected: Expected, demote: Demote },
-    /// An alias is taken away.
-    Unpoint { name: String, expected: Expected },
-    /// A version is never returned from now on.
-    Disable(u64, Disable),
-    /// It is again.
-    Enable(u64),
-    /// Its value is gone for good.
-    Destroy(u64),
-    /// Soft deletion.
-    Delete(Scope),
-    /// And back.
-    Undelete(Scope),
-    /// It belongs to this team.
-    Own(String),
-    /// How sensitive it is; whether nobody may read it, which stays as it is without being said.
-    Classify { classification: u8, egress_only: Option<bool> },
+    /// A change of aliases, of the status of versions, or of attributes.
+    Lifecycle(Lifecycle),
 }
 
 /// Which part of what is known.
@@ -103,7 +88,7 @@ pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Na
             if uri.key().is_some() || uri.selector().is_some() {
                 return Err(invalid(WHY));
             }
-            (Action::Own(word(body, "ownerTeam", TEAM)?), Named::Uri(uri))
+            (Action::Lifecycle(Lifecycle::SetOwner(word(body, "ownerTeam", TEAM)?)), Named::Uri(uri))
         }
         (_, [first, rest @ ..]) if Id::from_uuid(first).is_some() => {
             let id = Id::from_uuid(first).unwrap_or(Id::ZERO);
@@ -113,9 +98,9 @@ pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Na
             let query = Query::read(query, &["version", "alias", "key"])?;
             let pick = match (query.get("version"), query.get("alias")) {
                 (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
-                (Some(number), None) => Pick::Version(input::version(number)?),
-                (None, Some(name)) => Pick::Alias(input::alias(name)?),
-                (None, None) => Pick::Current,
+                (Some(number), None) => VersionSelector::Number(input::version(number)?),
+                (None, Some(name)) => VersionSelector::Alias(input::alias(name)?),
+                (None, None) => VersionSelector::Current,
             };
             let path = secret_uri::parse_path(&segments.join("/"))?;
             let reading = Reading { pick, key: key(query.get("key"))?, purpose: None, uri: None };
@@ -193,9 +178,9 @@ fn read_by_body(body: Members<'_>) -> Result<(Action, Named), Refusal> {
     let name = body.text("alias", "`alias` must be a text")?;
     let pick = match (body.get("version"), name) {
         (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
-        (Some(raw), None) => Pick::Version(input::version(raw.text())?),
-        (None, Some(name)) => Pick::Alias(input::alias(&name)?),
-        (None, None) => Pick::Current,
+        (Some(raw), None) => VersionSelector::Number(input::version(raw.text())?),
+        (None, Some(name)) => VersionSelector::Alias(input::alias(&name)?),
+        (None, None) => VersionSelector::Current,
     };
     let key = key(body.text("key", "`key` must be a text")?.as_deref())?;
     let named = match body.text("secretId", "`secretId` must be the id of a secret")? {
@@ -213,11 +198,11 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
     let query: &str = &request.query;
     let body = |known: &[&str]| members(params, known, query);
     let no_query = || Query::read(query, &[]).map(drop);
-    Ok(match (request.operation, rest) {
-        (Operation::Read, []) => no_query().map(|()| Action::Show(View::Secret))?,
-        (Operation::Read, ["versions"]) => no_query().map(|()| Action::Show(View::Versions))?,
-        (Operation::Read, ["aliases"]) => no_query().map(|()| Action::Show(View::Aliases))?,
-        (Operation::Update, ["versions"]) => write(body(&["value", "status", "expected_version"])?)?,
+    Ok(Action::Lifecycle(match (request.operation, rest) {
+        (Operation::Read, []) => return no_query().map(|()| Action::Show(View::Secret)),
+        (Operation::Read, ["versions"]) => return no_query().map(|()| Action::Show(View::Versions)),
+        (Operation::Read, ["aliases"]) => return no_query().map(|()| Action::Show(View::Aliases)),
+        (Operation::Update, ["versions"]) => return write(body(&["value", "status", "expected_version"])?),
         (Operation::Update, ["aliases", name]) => {
             let name = input::alias(name)?;
             point(request, body(&["version", "expectedPreviousVersion", "demote"])?, name)?
@@ -228,7 +213,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
             let version = query.get("expectedVersion");
             let version = version.ok_or_else(|| invalid("`expectedVersion` must say where the alias points now"))?;
             let expected = Expected { version: Some(input::version(version)?), revision: revision(request)? };
-            Action::Unpoint { name, expected }
+            Lifecycle::RemoveAlias { name, expected }
         }
         (Operation::Update, ["versions", number, "disable"]) => {
             let number = input::version(number)?;
@@ -237,21 +222,21 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
                 Some("true") => Disable::Emergency,
                 Some(_) => return Err(invalid("`emergency` must be true or false")),
             };
-            Action::Disable(number, how)
+            Lifecycle::Disable(number, how)
         }
         (Operation::Update, ["versions", number, "enable"]) => {
-            body(&[]).and(input::version(number)).map(Action::Enable)?
+            body(&[]).and(input::version(number)).map(Lifecycle::Enable)?
         }
         (Operation::Update, ["versions", number, "destroy"]) => {
-            body(&[]).and(input::version(number)).map(Action::Destroy)?
+            body(&[]).and(input::version(number)).map(Lifecycle::Destroy)?
         }
         (Operation::Update, ["versions", number, "undelete"]) => {
-            body(&[]).and(input::version(number)).map(|number| Action::Undelete(Scope::Version(number)))?
+            body(&[]).and(input::version(number)).map(|number| Lifecycle::Undelete(Scope::Version(number)))?
         }
         (Operation::Delete, ["versions", number]) => {
-            no_query().and(input::version(number)).map(|number| Action::Delete(Scope::Version(number)))?
+            no_query().and(input::version(number)).map(|number| Lifecycle::Delete(Scope::Version(number)))?
         }
-        (Operation::Update, ["owner"]) => Action::Own(word(body(&["ownerTeam"])?, "ownerTeam", TEAM)?),
+        (Operation::Update, ["owner"]) => Lifecycle::SetOwner(word(body(&["ownerTeam"])?, "ownerTeam", TEAM)?),
         (Operation::Update, ["classification"]) => {
             let body = body(&["classification", "egressOnly"])?;
             let egress_only = match body.get("egressOnly").map(|raw| raw.text()) {
@@ -260,12 +245,12 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
                 Some("true") => Some(true),
                 Some(_) => return Err(invalid("`egressOnly` must be true or false")),
             };
-            Action::Classify { classification: classification(body)?, egress_only }
+            Lifecycle::Classify { classification: classification(body)?, egress_only }
         }
-        (Operation::Delete, []) => no_query().map(|()| Action::Delete(Scope::Secret))?,
-        (Operation::Update, ["undelete"]) => body(&[]).map(|_| Action::Undelete(Scope::Secret))?,
+        (Operation::Delete, []) => no_query().map(|()| Lifecycle::Delete(Scope::Secret))?,
+        (Operation::Update, ["undelete"]) => body(&[]).map(|_| Lifecycle::Undelete(Scope::Secret))?,
         _ => return Err(Refusal::UnsupportedOperation),
-    })
+    }))
 }
 
 fn write(body: Members<'_>) -> Result<Action, Refusal> {
@@ -283,7 +268,7 @@ fn write(body: Members<'_>) -> Result<Action, Refusal> {
     Ok(Action::Write { status, expected: body.number_or_null("expected_version", why)? })
 }
 
-fn point(request: &Request, body: Members<'_>, name: String) -> Result<Action, Refusal> {
+fn point(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle, Refusal> {
     let version = body.version("version", "`version` must be the number of a version")?;
     let why =
         "`expectedPreviousVersion` must be given: the version that the alias points to, or null if it does not exist";
@@ -294,7 +279,8 @@ fn point(request: &Request, body: Members<'_>, name: String) -> Result<Action, R
         Some(raw) if raw.string().as_deref() == Some("disable") && name == "current" => Demote::Disable,
         Some(_) => return Err(invalid("`demote` is \"disable\", and only where `current` moves")),
     };
-    Ok(Action::Point { name, version, expected, demote })
+    let demote = (name == "current").then_some(demote);
+    Ok(Lifecycle::SetAlias { name, version, expected, demote })
 }
 
 /// The revision in `If-Match`, which stands in quotes.

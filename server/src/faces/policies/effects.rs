@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use keyward_cedar::Action;
 use keyward_model::secret_uri::{Form, SecretUri, escape};
-use keyward_policy::{Ask, Operation};
-use keyward_state::tree::Tree;
+use keyward_policy::Ask;
 use serde_json::{Value, json};
 
 use super::{look, somebody};
+use crate::core::authorization::List;
 use crate::core::context::Context;
 use crate::core::decision::{Others, Outcome, Question};
 use crate::core::refusal::Refusal;
 use crate::core::rules::active::Active;
 use crate::core::rules::rows;
 use crate::core::token::Session;
-use crate::engines::kv2;
+use crate::secrets::SecretStore;
 
 /// What is asked about each place.
 const ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::ReadMetadata];
@@ -84,7 +84,8 @@ fn compare(
             let ask = Ask { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
             let acl = rights.acl(&ask);
             let under = |rules| {
-                let others = Others { worker, mounts: &tables.mounts, rules, principal: &principal };
+                let others =
+                    Others { worker, mounts: &tables.mounts, rules, principal: &principal, acl: rights.policies() };
                 others.consider(&acl, Some(context.request), &question)
             };
             let ((was, _), (is, decision)) = (under(before)?, under(after)?);
@@ -109,17 +110,16 @@ fn places(
     names: &[String],
     texts: &[String],
 ) -> Result<BTreeSet<String>, Refusal> {
-    let (tables, keys, rights) = (context.worker.tables()?, context.keys()?, context.rights()?);
+    let (tables, keys) = (context.worker.tables()?, context.keys()?);
     let mounts = tables.mounts.iter().filter(|mount| mount.has_secrets());
     let mut places = BTreeSet::new();
     for mount in mounts {
         let root = format!("{}://{}", mount.scheme(), mount.path);
         // Rules may be about environments, which are the first folders. Their names are told to who may list them.
-        let listed = if mount.kind == kv2::KIND { format!("{}metadata/", mount.path) } else { mount.path.clone() };
-        if let Some(leaves) = mount.engine.and_then(|engine| engine.names)
-            && rights.permit(Operation::List, &listed)
+        if mount.is_local()
+            && let Some(listing) = context.authorizer()?.try_authorize(mount, "", List::Folder)?
         {
-            let names = Tree { mount: mount.id, leaves }.list(&keys, context.reader(), "")?;
+            let names = SecretStore::list_local(&listing)?;
             for folder in names.iter().filter(|name| name.ends_with('/')).take(FOLDERS_MAX) {
                 let mut place = root.clone();
                 escape(folder, &mut place);

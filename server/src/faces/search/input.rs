@@ -8,11 +8,11 @@ use keyward_crypto::Keyring;
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_model::{Id, SecretUri as Uri};
 use keyward_wire::json::{Kind, Raw};
-use serde::{Deserialize, Serialize};
 
 use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
 use crate::faces::input::{Members, invalid};
+use crate::secrets::{SearchPosition, SearchQuery};
 
 /// Members of a request.
 pub(super) const KNOWN: [&str; 5] = ["prefix", "name", "label", "limit", "after"];
@@ -25,48 +25,28 @@ const WORD_BYTES_MAX: usize = 512;
 /// Below which names of places are sealed: no folder has this path.
 const PLACES: &[u8] = b"/search/";
 
-/// What is sought.
+/// A search request.
 pub(super) struct Search {
-    /// The folder in which.
-    prefix: Option<Uri>,
-    /// A part of the path below the mount, in lower case.
-    name: Option<String>,
-    /// Labels with their values.
-    pub(super) labels: BTreeMap<String, String>,
+    /// The mount or folder to search; `None` for all mounts.
+    pub(super) prefix: Option<Uri>,
+    /// The conditions.
+    pub(super) query: SearchQuery,
     /// Secrets on a page.
     pub(super) limit: usize,
-    /// Where it goes on.
-    pub(super) after: Option<Place>,
+    /// Where it continues.
+    pub(super) after: Option<SearchPosition>,
 }
 
-/// A place between two secrets.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Place {
-    /// The mount's path.
-    pub(super) mount: String,
-    /// The folder, without a slash at its end.
-    pub(super) folder: String,
-    /// The last name in it that was looked at.
-    pub(super) name: Option<String>,
+/// Encrypts a position: the caller may have no right to the names in it.
+pub(super) fn seal(keyring: &Keyring, position: &SearchPosition) -> String {
+    let text = serde_json::to_vec(position).unwrap_or_default();
+    let names = keyring.names();
+    BASE64_URL_SAFE_NO_PAD.encode(names.seal(names.folder(Id::ZERO, PLACES), &text))
 }
 
-impl Place {
-    /// Before all that is sought in a mount.
-    pub(super) fn top(mount: &Mount, search: &Search) -> Self {
-        Self { mount: mount.path.clone(), folder: search.top(), name: None }
-    }
-
-    /// For the caller, who may know nothing of what was looked at.
-    pub(super) fn sealed(&self, keyring: &Keyring) -> String {
-        let text = serde_json::to_vec(self).unwrap_or_default();
-        let names = keyring.names();
-        BASE64_URL_SAFE_NO_PAD.encode(names.seal(names.folder(Id::ZERO, PLACES), &text))
-    }
-
-    fn open(keyring: &Keyring, sealed: &str) -> Option<Self> {
-        let (names, sealed) = (keyring.names(), BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?);
-        serde_json::from_slice(&names.open(names.folder(Id::ZERO, PLACES), &sealed).ok()?).ok()
-    }
+fn open(keyring: &Keyring, sealed: &str) -> Option<SearchPosition> {
+    let (names, sealed) = (keyring.names(), BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?);
+    serde_json::from_slice(&names.open(names.folder(Id::ZERO, PLACES), &sealed).ok()?).ok()
 }
 
 impl Search {
@@ -82,24 +62,18 @@ impl Search {
         let prefix = prefix.map(|text| SecretUri::parse(&text, Form::Prefix)).transpose()?;
         let limit = |raw: Raw<'_>| raw.text().parse().ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
         let after = body.text("after", AFTER)?;
-        let after = after.map(|text| Place::open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;
-        let search = Self {
-            prefix,
-            name: word(body.text("name", "`name` must be a text")?.map(std::borrow::Cow::into_owned))?
-                .map(|name| name.to_lowercase()),
-            labels: labels(body)?,
-            limit: body.get("limit").map_or(Ok(PAGE_MAX), |raw| limit(raw).ok_or_else(|| invalid(LIMIT)))?,
-            after,
-        };
-        let top = search.top();
+        let after = after.map(|text| open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;
+        let name = word(body.text("name", "`name` must be a text")?.map(std::borrow::Cow::into_owned))?;
+        let folder = prefix.as_ref().map(Uri::stored_path).unwrap_or_default();
+        let query = SearchQuery { folder, name: name.map(|name| name.to_lowercase()), labels: labels(body)? };
+        let limit = body.get("limit").map_or(Ok(PAGE_MAX), |raw| limit(raw).ok_or_else(|| invalid(LIMIT)))?;
+        let top = &query.folder;
         let is_below =
-            |place: &Place| top.is_empty() || place.folder == top || place.folder.starts_with(&format!("{top}/"));
-        if search.after.as_ref().is_some_and(|place| !is_below(place)) { Err(invalid(AFTER)) } else { Ok(search) }
-    }
-
-    /// The folder of a mount in which is sought.
-    pub(super) fn top(&self) -> String {
-        self.prefix.as_ref().map(Uri::stored_path).unwrap_or_default()
+            |at: &SearchPosition| top.is_empty() || at.folder == *top || at.folder.starts_with(&format!("{top}/"));
+        if after.as_ref().is_some_and(|position| !is_below(position)) {
+            return Err(invalid(AFTER));
+        }
+        Ok(Self { prefix, query, limit, after })
     }
 
     /// Whether something of a mount is meant.
@@ -107,16 +81,6 @@ impl Search {
         self.prefix.as_ref().is_none_or(|prefix| {
             prefix.scheme() == mount.scheme() && Some(prefix.mount()) == mount.path.strip_suffix('/')
         })
-    }
-
-    /// Whether only one mount is meant.
-    pub(super) fn names_a_mount(&self) -> bool {
-        self.prefix.is_some()
-    }
-
-    /// Whether the name that is sought is a part of this path.
-    pub(super) fn is_named(&self, path: &str) -> bool {
-        self.name.as_ref().is_none_or(|name| path.to_lowercase().contains(name))
     }
 }
 

@@ -1,26 +1,26 @@
 //! `/v1/secrets/search`: secrets by a part of their name and by labels. A request looks at a bounded number of them and says where
 //! the next one goes on.
 
-mod elsewhere;
-
-mod here;
-
 mod input;
 
-use keyward_kv::SecretRecord;
-use keyward_model::event::EventKind;
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::secret_uri::{Form, SecretUri, escape};
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-use self::input::{Place, Search};
+use self::input::Search;
+use crate::core::authorization::{Authorizer, List};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Guard, Told};
 use crate::core::mounts::Mount;
+use crate::core::references;
 use crate::core::refusal::{Problem, Refusal};
-use crate::engines::kv2;
 use crate::faces::input::{Members, Query};
+use crate::secrets::{SearchPage, SearchPosition, SecretStore};
 
 /// Below `secrets`.
 pub const ENDPOINT: Endpoint = Endpoint {
@@ -33,78 +33,82 @@ pub const ENDPOINT: Endpoint = Endpoint {
     ..Endpoint::READ
 };
 
-/// What was found so far.
-struct Found {
-    secrets: Vec<Value>,
-    limit: usize,
-    /// Mounts whose store did not answer.
-    unavailable: Vec<String>,
-}
-
-impl Found {
-    fn is_full(&self) -> bool {
-        self.secrets.len() >= self.limit
-    }
-
-    /// Adds the secret at `path` of a mount.
-    fn add(&mut self, mount: &Mount, path: &str) {
-        let mut uri = format!("{}://{}", mount.scheme(), mount.path);
-        escape(path, &mut uri);
-        // Vault's paths take names that no URI covers.
-        let uri = SecretUri::parse(&uri, Form::Secret).is_ok().then_some(uri);
-        self.secrets.push(json!({ "path": format!("{}{path}", mount.path), "uri": uri }));
-    }
-}
-
 async fn search(context: &Context<'_>) -> Result<Answer, Refusal> {
-    context.session()?;
+    let authorizer = context.authorizer()?;
     Query::read(&context.request.query, &[])?;
-    let keys = context.keys()?;
+    let (keys, tables) = (context.keys()?, context.worker.tables()?);
     let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN)?)?;
-    let tables = context.worker.tables()?;
-    let mut from = search.after.clone();
-    let mut found = Found { secrets: Vec::new(), limit: search.limit, unavailable: Vec::new() };
-    let mut next = None;
-    if search.names_a_mount() && !tables.mounts.iter().any(|mount| search.is_in(mount)) {
-        return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
+    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| mount.has_uris() && search.is_in(mount)).collect();
+    if let Some(prefix) = &search.prefix {
+        context.note(|facts| facts.tell_secret(references::of_uri(&keys, &prefix.to_string())));
+        // For a caller without any right there, a missing mount looks like an empty one.
+        if mounts.is_empty() && authorizer.rights()?.reach(&format!("{}/", prefix.mount())) {
+            return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
+        }
     }
-    let mounts = tables.mounts.iter().filter(|mount| mount.engine.is_some_and(|engine| engine.provider.is_some()));
-    for mount in mounts.filter(|mount| search.is_in(mount)) {
-        let place = match &from {
-            Some(place) if place.mount > mount.path => continue,
-            Some(place) if place.mount == mount.path => from.take(),
+    let mut page = SearchPage { secrets: Vec::new(), limit: search.limit };
+    let (mut after, mut next, mut unavailable) = (search.after.clone(), None, Vec::new());
+    for mount in mounts {
+        let position = match &after {
+            Some(position) if position.mount > mount.path => continue,
+            Some(position) if position.mount == mount.path => after.take(),
             _ => None,
         };
+        let start = || SearchPosition { mount: mount.path.clone(), folder: search.query.folder.clone(), name: None };
         if mount.readable().is_err() {
-            found.unavailable.push(mount.path.clone());
+            unavailable.extend(may_know(authorizer, mount)?.then_some(&mount.path));
             continue;
         }
-        let place = place.unwrap_or_else(|| Place::top(mount, &search));
-        let stopped = if mount.kind == kv2::KIND {
-            here::look(context, &search, mount, place, &mut found).await?
-        } else {
-            elsewhere::look(context, &search, mount, place, &mut found).await?
-        };
-        if stopped.is_some() {
-            next = stopped;
+        if search.prefix.is_none() {
+            record_mount(context, authorizer, mount).await?;
+        }
+        match SecretStore::search(authorizer, &search.query, mount, position.unwrap_or_else(start), &mut page).await {
+            Err(refusal) if search.prefix.is_none() && refusal.problem().code.starts_with("PROVIDER_") => {
+                unavailable.push(&mount.path);
+            }
+            stopped => next = stopped?,
+        }
+        if next.is_some() {
             break;
         }
     }
-    let next = next.map(|place| place.sealed(&keys));
-    let mut answer = json!({ "secrets": found.secrets, "next": next });
-    if !found.unavailable.is_empty() {
-        answer["unavailable"] = json!(found.unavailable);
+    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| shown(mount, path)).collect();
+    let mut answer = json!({ "secrets": secrets, "next": next.map(|position| input::seal(&keys, &position)) });
+    if !unavailable.is_empty() {
+        answer["unavailable"] = json!(unavailable);
     }
     Ok(Answer::bare(200, &answer))
 }
 
-/// Whether a record has all labels that are sought.
-fn has_labels(search: &Search, record: &SecretRecord) -> bool {
-    search.labels.iter().all(|(name, value)| match name.as_str() {
-        "classification" => record.attributes.classification.to_string() == *value,
-        "owner_team" if record.attributes.owner_team.is_some() => record.attributes.owner_team.as_ref() == Some(value),
-        _ => record.custom_metadata.get(name) == Some(value),
-    })
+/// Whether the caller has any right in a mount, and so may know that it exists.
+fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>) -> Result<bool, Refusal> {
+    Ok(authorizer.rights()?.reach(&mount.path) || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
+}
+
+/// A search of all mounts has a record for each mount in which the caller may find something. The first is the request's own.
+async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: &Mount) -> Result<(), Refusal> {
+    let rights = authorizer.rights()?;
+    if rights.others().is_none() && !rights.reach(&mount.path) {
+        return Ok(());
+    }
+    let is_first = context.facts().borrow().resource_ref.is_none();
+    let own = RefCell::new(context.facts().borrow().clone());
+    let facts = if is_first { context.facts() } else { &own };
+    facts.borrow_mut().tell_secret(references::of_path(&*context.keys()?, mount, "", None));
+    facts.borrow_mut().provider = mount.keeper();
+    if !is_first {
+        let recorded = context.worker.record(&own.borrow(), EventOutcome::Success, None);
+        recorded.await?;
+    }
+    Ok(())
+}
+
+fn shown(mount: &Mount, path: &str) -> Value {
+    let mut uri = format!("{}://{}", mount.scheme(), mount.path);
+    escape(path, &mut uri);
+    // Vault's paths take names that no URI covers.
+    let uri = SecretUri::parse(&uri, Form::Secret).is_ok().then_some(uri);
+    json!({ "path": format!("{}{path}", mount.path), "uri": uri })
 }
 
 #[cfg(test)]

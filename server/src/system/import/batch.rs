@@ -11,6 +11,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::core::app::Tables;
+use crate::core::authorization::OperatorAuthorization;
 use crate::core::context::Context;
 use crate::core::formats;
 use crate::core::import::ledger::{self, Entry, Ledger, Sides, digest};
@@ -154,7 +155,9 @@ impl Run<'_> {
         let found = importers.iter().find_map(|importer| Some((importer, path.strip_prefix(importer.below)?)));
         let (importer, name) = found.ok_or(Refusal::malformed("its mount here has no place for it"))?;
         let by_root = self.context.session()?.token.is_root();
-        let at = At { worker: self.context.worker, source: self.ledger.source, mount, path, name, by_root };
+        #[expect(clippy::disallowed_methods, reason = "the caller has the right to `sys/import`")]
+        let operator = OperatorAuthorization::assume(mount.id);
+        let at = At { worker: self.context.worker, source: self.ledger.source, mount, operator, path, name, by_root };
         let prepared = item.content.as_ref().map(|content| {
             let given = Given { content: content.get(), values: &item.values, partial: item.more || self.dry_run };
             (importer.prepare)(at, given).map(|prepared| (digest(given.content.as_bytes()), prepared))

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
-use keyward_state::tree::{Tree, Walk};
 
 use super::{migration, put};
 use crate::core::app::Worker;
+use crate::core::authorization::OperatorAuthorization;
 use crate::core::credentials;
 use crate::core::endpoint::Reply;
 use crate::core::import::ledger;
@@ -23,6 +23,7 @@ use crate::core::refusal::Refusal;
 use crate::core::work::{Left, Steps, Work};
 use crate::core::{subjects, token};
 use crate::engines::kv2;
+use crate::secrets::{MountWalk, SecretStore};
 
 /// Leaves that one command moves, or leaves and folders that it removes, at most.
 const LEAVES_PER_COMMAND: usize = 256;
@@ -31,7 +32,8 @@ const LEAVES_PER_COMMAND: usize = 256;
 #[derive(Debug)]
 pub struct Closing {
     mount: Id,
-    walk: Walk,
+    operator: OperatorAuthorization,
+    walk: MountWalk,
 }
 
 /// Closed mounts that are not done: a line in the registry.
@@ -43,8 +45,7 @@ pub static WORK: Work = Work {
         Ok(tables.mounts.iter().filter(ends).map(|mount| mount.id).collect())
     },
     resume: |worker, mount| {
-        let walk = Walk::of(mount, Table::Entries);
-        Box::new(Resumed { closing: Closing { mount, walk }, facts: RefCell::new(facts_of_server(worker)) })
+        Box::new(Resumed { closing: Closing::of_id(mount), facts: RefCell::new(facts_of_server(worker)) })
     },
 };
 
@@ -63,7 +64,13 @@ impl Steps for Resumed {
 impl Closing {
     /// The work on this mount, from its beginning.
     pub fn of(mount: &Mount) -> Self {
-        Self { mount: mount.id, walk: Walk::of(mount.id, Table::Entries) }
+        Self::of_id(mount.id)
+    }
+
+    fn of_id(mount: Id) -> Self {
+        #[expect(clippy::disallowed_methods, reason = "a caller with the right to `sys/mounts` closed the mount")]
+        let operator = OperatorAuthorization::assume(mount);
+        Self { mount, operator, walk: SecretStore::walk_entries(operator) }
     }
 
     /// Does a bounded piece, with `facts` as its record.
@@ -91,19 +98,13 @@ impl Closing {
 
     /// Makes some entries of a KV v1 mount the first versions of secrets, and opens the mount as v2 when none is left.
     async fn raise_some(&mut self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
-        let keys = worker.app.barrier.keyring()?;
-        let (old, new) =
-            (Tree { mount: self.mount, leaves: Table::Entries }, Tree { mount: self.mount, leaves: Table::Secrets });
         let mut walk = self.walk.clone();
-        let paths = walk.some(&keys, worker.reader(), LEAVES_PER_COMMAND)?;
+        let paths = SecretStore::next_paths(worker, &mut walk, LEAVES_PER_COMMAND)?;
         let (left, _) = worker
             .write(facts, |draft| {
                 let Some(mut mount) = self.still(draft, Closed::Raising)? else { return Ok(Left::Nothing) };
                 for path in &paths {
-                    let key = old.key(draft.keyring(), path);
-                    let Some(entry) = draft.get(Table::Entries, &key)? else { continue };
-                    draft.remove(Table::Entries, &key)?;
-                    kv2::put_first_version(draft, new, path, entry.body.expose())?;
+                    SecretStore::upgrade_entry(draft, self.operator, path)?;
                 }
                 if !paths.is_empty() {
                     return Ok(Left::Some);
@@ -120,7 +121,6 @@ impl Closing {
 
     /// Removes some of what is below the mount, and with the last of it the mount.
     async fn remove_some(&self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
-        let tree = Tree { mount: self.mount, leaves: Table::Entries };
         let (left, _) = worker
             .write(facts, |draft| {
                 let Some(mount) = self.still(draft, Closed::Removing)? else { return Ok(Left::Nothing) };
@@ -130,11 +130,7 @@ impl Closing {
                 {
                     return Ok(Left::Some);
                 }
-                let erase = |draft: &mut Draft<'_>, table, key: &[u8]| match table {
-                    Table::Secrets => kv2::erase_leaf(draft, key),
-                    _ => Ok(()),
-                };
-                if !tree.clear(draft, &mut left, erase)? {
+                if !SecretStore::clear(draft, self.operator, &mut left)? {
                     return Ok(Left::Some);
                 }
                 if !migration::forget(draft, self.mount, &mut left)? || !ledger::clear(draft, self.mount, &mut left)? {

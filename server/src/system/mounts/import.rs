@@ -6,6 +6,7 @@ use keyward_state::Draft;
 use super::enable::{self, TOKEN_TYPES};
 use super::{LISTS, check_place, check_reachable, current, current_at, shown};
 use crate::core::app::Worker;
+use crate::core::authorization::OperatorAuthorization;
 use crate::core::credentials;
 use crate::core::endpoint::Stands;
 use crate::core::import::ledger::{self, Fact};
@@ -16,6 +17,7 @@ use crate::core::refusal::Refusal;
 use crate::core::subjects::rows::{self, Named};
 use crate::engines::{kv1, kv2};
 use crate::import::content::{self, Lifetimes};
+use crate::secrets::SecretStore;
 
 /// A mount, by its UUID at the source.
 pub const MOUNT: Importer =
@@ -158,16 +160,12 @@ fn is_alike(one: &Mount, other: &Mount) -> bool {
 }
 
 fn is_empty(draft: &mut Draft<'_>, mount: &Mount) -> Result<bool, Refusal> {
-    let top = draft.keyring().names().folder(mount.id, b"");
-    let [aliases, groups] = [Named::Aliases, Named::Groups].map(|of| rows::places(draft.keyring(), of, mount.id));
-    for (table, folder) in [
-        (Table::Secrets, top),
-        (Table::Entries, top),
-        (Table::Folders, top),
-        (Table::Subjects, aliases),
-        (Table::Subjects, groups),
-    ] {
-        if !draft.keys_below(table, &folder.0, None, 1)?.is_empty() {
+    #[expect(clippy::disallowed_methods, reason = "the caller has the right to `sys/import`")]
+    if !SecretStore::is_empty(draft, OperatorAuthorization::assume(mount.id))? {
+        return Ok(false);
+    }
+    for folder in [Named::Aliases, Named::Groups].map(|of| rows::places(draft.keyring(), of, mount.id)) {
+        if !draft.keys_below(Table::Subjects, &folder.0, None, 1)?.is_empty() {
             return Ok(false);
         }
     }

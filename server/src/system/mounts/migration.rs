@@ -23,10 +23,12 @@ use serde_json::{Value, json};
 
 pub use self::work::run;
 use super::{current_at, place, put};
+use crate::core::authorization::OperatorAuthorization;
 use crate::core::context::Context;
 use crate::core::mounts::{Closed, Mount};
 use crate::core::refusal::Refusal;
 use crate::engines::kv2;
+use crate::secrets::SecretStore;
 use row::{Migration, State};
 use source::Source;
 
@@ -63,7 +65,7 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, R
     };
     let step = context.params.string("step")?.unwrap_or_default();
     if step == "plan" {
-        check_store(context, &mount)?;
+        check_store(&mount)?;
         let plan = plan::make(&Source::of(context.worker, &mount, &mount.kind)?).await?;
         return Ok(Answer::data(&plan));
     }
@@ -81,7 +83,7 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, R
         }
     };
     if matches!(wanted, State::Copying | State::Verifying | State::Switching) {
-        check_store(context, &mount)?;
+        check_store(&mount)?;
     }
     context
         .write_answer(
@@ -106,12 +108,12 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, R
 }
 
 /// That the secrets of a mount stand in a store that they can be had from.
-fn check_store(context: &Context<'_>, mount: &Arc<Mount>) -> Result<(), Refusal> {
+fn check_store(mount: &Mount) -> Result<(), Refusal> {
     let place = quote(&mount.path);
     if mount.engine.is_some_and(|engine| engine.names.is_some()) {
         return Err(Refusal::malformed(format!("the secrets of {place} stand here already")));
     }
-    if context.worker.provider(mount).is_err() {
+    if !mount.has_uris() {
         return Err(Refusal::malformed(format!(
             "the secrets of {place} have no versions; make it KV version 2 where it stands (`bao kv enable-versioning`), or copy them \
              with `keyward kv copy`"
@@ -145,26 +147,21 @@ fn check_turn(mount: &Mount, migration: &Migration, wanted: State) -> Result<(),
 /// # Errors
 /// A row cannot be read.
 pub(super) fn forget(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
-    draft.remove(Table::Works, &kv2::may_go_back_key(mount))?;
-    if !forget_removals(draft, mount, left)? {
+    SecretStore::track_removals(draft, operator(mount), false)?;
+    if !SecretStore::forget_removals(draft, operator(mount), left)? {
         return Ok(false);
     }
     draft.remove(Table::Works, &row::key(mount))?;
     Ok(true)
 }
 
-/// The same for what is remembered of secrets that were removed.
-fn forget_removals(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
-    let parent = kv2::removed_of(draft.keyring(), mount);
-    let keys = draft.keys_below(Table::Works, &parent.0, None, left.saturating_add(1))?;
-    for key in keys {
-        if *left == 0 || !draft.has_room(0) {
-            return Ok(false);
-        }
-        draft.remove(Table::Works, &key)?;
-        *left -= 1;
-    }
-    Ok(true)
+/// The authorization for the secrets of a mount that is migrated.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a caller with the right to `sys/mounts/<path>/migration` began each step"
+)]
+const fn operator(mount: Id) -> OperatorAuthorization {
+    OperatorAuthorization::assume(mount)
 }
 
 #[cfg(test)]

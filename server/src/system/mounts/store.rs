@@ -10,7 +10,6 @@ use crate::core::context::Context;
 use crate::core::mounts::Mount;
 use crate::core::provider::Elsewhere;
 use crate::core::refusal::Refusal;
-use crate::engines::kv1;
 
 /// The mount whose store is meant. `None`: there is no mount there, so that the path is that of a mount that ends with `store`.
 fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'static Elsewhere)>, Refusal> {
@@ -44,7 +43,7 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, R
     let Some((mount, elsewhere)) = mount(context, path)? else {
         return super::change(context, false, &format!("{path}/store")).await;
     };
-    let store = kv1::body(context).unwrap_or_default();
+    let store = context.body_text().unwrap_or_default();
     let settled = (elsewhere.settle)(context, Some(&mount), &store).await?;
     let change = context.write_answer(
         |draft| {

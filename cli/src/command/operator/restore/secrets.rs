@@ -38,6 +38,9 @@ pub(super) fn run(
         ["restored", "unchanged", "skipped", "denied", "failed"].into_iter().filter_map(count).collect();
     let ending = if arguments.dry_run { "; nothing was changed" } else { "" };
     session.output.hint(&format!("\n{}{ending}", counts.join(", ")));
+    for warning in answer.body["warnings"].as_array().into_iter().flatten() {
+        session.output.hint(&cell(warning));
+    }
     if count("denied").is_some() {
         session.output.hint("the token needs `read` on each secret, and `create` or `update`");
     }

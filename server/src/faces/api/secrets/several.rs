@@ -29,6 +29,9 @@ struct Bulk {
     /// Does all in one step, or nothing.
     #[serde(default)]
     atomic: bool,
+    /// The purpose, for rules and the audit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purpose: Option<String>,
 }
 
 /// What became of them, in order.
@@ -64,6 +67,9 @@ struct Copy {
     /// The version that the destination has; 0, the default, if there must be none.
     #[serde(skip_serializing_if = "Option::is_none")]
     expected_version: Option<u32>,
+    /// The purpose, for rules and the audit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purpose: Option<String>,
 }
 
 /// A secret at its new place.
@@ -103,10 +109,12 @@ async fn r#move(door: Door, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>
     place(&door, "move", copy).await
 }
 
-async fn place(door: &Door, name: &str, copy: Copy) -> Result<axum::Json<Copied>, Stop> {
+async fn place(door: &Door, name: &str, mut copy: Copy) -> Result<axum::Json<Copied>, Stop> {
+    let purpose = copy.purpose.take();
     let mut operation = json!(copy);
     operation["op"] = json!(name);
-    let ask = Ask::new(Method::POST, "bulk").with(json!({ "operations": [operation] }));
+    let bulk = Bulk { operations: vec![operation], continue_on_error: false, atomic: false, purpose };
+    let ask = Ask::new(Method::POST, "bulk").with(json!(bulk));
     let result = door.ask(ask).await?.json()?["results"][0].take();
     if result["status"] == "done" {
         return Ok(axum::Json(Copied { to: copy.to, version: result["version"].as_u64() }));

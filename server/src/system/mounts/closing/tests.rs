@@ -3,14 +3,13 @@ use std::rc::Rc;
 use keyward_state::Columns;
 
 use super::*;
-use crate::engines::kv1;
 use crate::jobs;
 use crate::testing::{ask, on_a_node};
 
 /// A KV v1 mount `m` with these entries.
 async fn filled(worker: &Rc<Worker>, entries: &[(String, usize)]) {
     assert_eq!(ask(worker, "root", "POST", "sys/mounts/m", r#"{"type":"kv"}"#).await.0, 204);
-    let tree = kv1::entries(mount(worker).id);
+    let tree = keyward_state::tree::Tree { mount: mount(worker).id, leaves: Table::Entries };
     for some in entries.chunks(64) {
         let put = |draft: &mut Draft<'_>| {
             for (path, bytes) in some {

@@ -1,28 +1,26 @@
 //! The way back: what changed here is written to the store, with the numbers that it has here, and the store answers again.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use keyward_cedar::Action;
-use keyward_kv::{SecretRecord, Status, Version, from_stored};
-use keyward_model::{SecretBytes, Table, Timestamp};
-use keyward_providers::kv::{Change, Metadata, Version as Theirs};
+use keyward_cedar::Language;
+use keyward_kv::{SecretRecord, Status, Verb, Version};
+use keyward_model::{SecretBytes, Timestamp};
+use keyward_providers::kv::{Metadata, Version as Theirs};
 use keyward_state::Draft;
-use keyward_state::error::{integrity, storage};
-use keyward_state::tree::Walk;
 use serde_json::json;
 
 use super::row::{Migration, State, still};
-use super::secret::{known, value_here};
 use super::source::Source;
-use super::{forget_removals, switch};
+use super::switch;
 use crate::core::app::Worker;
+use crate::core::authorization::Change;
 use crate::core::mounts::{Closed, Mount, put};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
+use crate::core::rules::rows::{self, Seen};
 use crate::core::work::Left;
-use crate::engines::kv2::{self, Removed};
+use crate::secrets::{Removed, SecretStore};
 
 /// Secrets whose rows are looked at before others get their turn.
 const ROWS_AT_ONCE: usize = 1024;
@@ -35,8 +33,8 @@ type Deeds = Vec<Deed>;
 enum Deed {
     /// It was removed here.
     Remove,
-    /// A version of ours: its number and its blob.
-    Write(u64, u64),
+    /// A version of ours, by its number.
+    Write(u64),
     /// A version whose value is gone here, so that the next ones keep their numbers.
     Fill(u64),
     Delete(Vec<u64>),
@@ -44,7 +42,8 @@ enum Deed {
     Describe(String),
 }
 
-/// Takes a mount back to its store. Where secrets changed on both sides nothing is done, and they are named.
+/// Takes a mount back to its store. If a secret changed on both sides, or the store would protect it less, nothing is done, and
+/// the secret is named.
 ///
 /// # Errors
 /// The store cannot be asked; nothing can be written. What was written there is found there by the next attempt.
@@ -78,11 +77,12 @@ pub(super) async fn back(
 
 /// Writes what changed here to the store. Whether it could be done.
 async fn bring(source: &Source<'_>, facts: &RefCell<Facts>, pass: u64) -> Result<bool, Refusal> {
-    let removed = removed(source)?;
+    let removed = SecretStore::removals(source.worker, source.operator)?;
+    let rules_read_attributes = rules_read_attributes(source.worker)?;
     let mut paths = changed(source).await?;
     paths.extend(removed.keys().filter(|path| !paths.contains(path)).cloned().collect::<Vec<_>>());
     let compared = paths.into_iter().map(async |path| {
-        let deeds = compare(source, &path, removed.get(&path)).await?;
+        let deeds = compare(source, &path, removed.get(&path), rules_read_attributes).await?;
         Ok::<_, Refusal>((path, deeds))
     });
     let compared: Vec<_> = stream::iter(compared).buffered(SECRETS_AT_ONCE).try_collect().await?;
@@ -108,6 +108,7 @@ async fn compare(
     source: &Source<'_>,
     path: &str,
     removed: Option<&Removed>,
+    rules_read_attributes: bool,
 ) -> Result<Result<Deeds, &'static str>, Refusal> {
     let (mut deeds, mut theirs) = (Vec::new(), source.metadata(path).await?);
     if let (Some(found), Some(removed)) = (&theirs, removed) {
@@ -117,7 +118,10 @@ async fn compare(
         deeds.push(Deed::Remove);
         theirs = None;
     }
-    let Some(ours) = known(source, path)? else { return Ok(Ok(deeds)) };
+    let Some(ours) = source.local_record(path)? else { return Ok(Ok(deeds)) };
+    if let Some(why) = SecretStore::export_conflict(&ours.attributes, rules_read_attributes) {
+        return Ok(Err(why));
+    }
     if ours.current_number() != ours.newest {
         return Ok(Err("has a `current` that is not its newest version, which the store cannot say"));
     }
@@ -128,7 +132,7 @@ async fn compare(
     let (mut delete, mut destroy) = (Vec::new(), Vec::new());
     for there in theirs.iter().flat_map(|theirs| &theirs.versions) {
         let Some(here) = ours.version(there.number) else { continue };
-        if here.created != there.created && !is_same_value(source, path, &ours, here, there).await? {
+        if here.created != there.created && !is_same_value(source, path, here, there).await? {
             return Ok(Err("has a version in the store with the number of another one here"));
         }
         let deleted_there = there.destroyed || there.deletion.is_some_and(|at| at <= now);
@@ -147,7 +151,7 @@ async fn compare(
                 destroy.push(number);
             }
             Some(version) => {
-                deeds.push(Deed::Write(number, version.blob));
+                deeds.push(Deed::Write(number));
                 delete.extend(is_gone(version, now).then_some(number));
             }
         }
@@ -163,19 +167,12 @@ fn is_gone(version: &Version, now: Timestamp) -> bool {
     version.is_deleted(now) || version.status_at(now) == Status::Disabled
 }
 
-async fn is_same_value(
-    source: &Source<'_>,
-    path: &str,
-    ours: &SecretRecord,
-    here: &Version,
-    there: &Theirs,
-) -> Result<bool, Refusal> {
+async fn is_same_value(source: &Source<'_>, path: &str, here: &Version, there: &Theirs) -> Result<bool, Refusal> {
     if here.status == Status::Destroyed {
         return Ok(there.destroyed);
     }
     let Some(theirs) = source.read(path, there.number).await? else { return Ok(false) };
-    let ours = value_here(source, ours, here.number, here.blob)?;
-    Ok(keyward_kv::to_stored(theirs.expose()).expose() == ours.expose())
+    SecretStore::has_value(source.worker, source.operator, path, here.number, theirs.expose())
 }
 
 /// The settings that the store has to be told.
@@ -203,55 +200,41 @@ fn settings(ours: &SecretRecord, theirs: Option<&Metadata>) -> Option<String> {
 
 /// Does it, and notes that the secret is there as it is here.
 async fn write(source: &Source<'_>, facts: &RefCell<Facts>, path: &str, deeds: Deeds) -> Result<(), Refusal> {
-    let before = known(source, path)?;
+    let (worker, operator, before) = (source.worker, source.operator, source.local_record(path)?);
+    let signed = |numbers: Vec<u64>| numbers.into_iter().filter_map(|number| i64::try_from(number).ok()).collect();
+    let append = |number: u64, data| Change::write(data, i64::try_from(number - 1).ok());
     for deed in deeds {
-        match deed {
-            Deed::Remove => {
-                source.change(path, Action::Destroy, Change::Remove).await?;
-                let forget = |draft: &mut Draft<'_>| {
-                    let parent = kv2::removed_of(draft.keyring(), source.mount.id);
-                    let key = draft.keyring().names().key(parent, path.as_bytes());
-                    Ok(draft.remove(Table::Works, &key)?)
-                };
-                source.worker.write(facts, forget).await?;
-            }
-            Deed::Write(number, blob) => {
-                let Some(ours) = &before else { continue };
-                let data = &from_stored(value_here(source, ours, number, blob)?);
-                source.change(path, Action::Write, Change::Write { data, cas: Some(number - 1) }).await?;
-            }
-            Deed::Fill(number) => {
-                let data = &SecretBytes::new(b"{}".to_vec());
-                source.change(path, Action::Write, Change::Write { data, cas: Some(number - 1) }).await?;
-            }
-            Deed::Delete(versions) => source.change(path, Action::Delete, Change::Delete(Some(&versions))).await?,
-            Deed::Destroy(versions) => source.change(path, Action::Destroy, Change::Destroy(&versions)).await?,
-            Deed::Describe(settings) => {
-                source.change(path, Action::Write, Change::Describe { settings: &settings, patch: false }).await?;
-            }
+        let is_removal = matches!(deed, Deed::Remove);
+        let change = match deed {
+            Deed::Remove => Change::Remove,
+            Deed::Write(_) if before.is_none() => continue,
+            Deed::Write(number) => append(number, SecretStore::export(worker, operator, path, number)?),
+            Deed::Fill(number) => append(number, SecretBytes::new(b"{}".to_vec())),
+            Deed::Delete(versions) => Change::DeleteVersions(signed(versions)),
+            Deed::Destroy(versions) => Change::Destroy(signed(versions)),
+            Deed::Describe(settings) => Change::ForwardMetadata(settings, Verb::Write),
+        };
+        source.change(path, change).await?;
+        if is_removal {
+            worker.write(facts, |draft| SecretStore::forget_removal(draft, operator, path)).await?;
         }
     }
-    let mark = |draft: &mut Draft<'_>| match kv2::current(draft, kv2::tree_of(source.mount.id), path)? {
-        Some((key, record)) if before.as_ref() == Some(&record) => kv2::put_as_it_came(draft, &key, &record),
-        _ => Ok(()),
-    };
-    source.worker.write(facts, mark).await?;
+    if let Some(exported) = &before {
+        worker.write(facts, |draft| SecretStore::mark_exported(draft, operator, path, exported)).await?;
+    }
     Ok(())
 }
 
-/// Secrets that are not as they came.
+/// The secrets that differ from the store's.
 async fn changed(source: &Source<'_>) -> Result<Vec<String>, Refusal> {
-    let (tree, mut walk) = (kv2::secrets(&source.mount), Walk::of(source.mount.id, Table::Secrets));
-    let mut changed = Vec::new();
+    let (mut walk, mut changed) = (SecretStore::walk_records(source.operator), Vec::new());
     loop {
-        let (keys, reader) = (source.worker.app.barrier.keyring()?, source.worker.reader());
-        let paths = walk.some(&keys, reader, ROWS_AT_ONCE)?;
+        let paths = SecretStore::next_paths(source.worker, &mut walk, ROWS_AT_ONCE)?;
         if paths.is_empty() {
             return Ok(changed);
         }
         for path in paths {
-            let row = reader.row(Table::Secrets, &tree.key(&keys, &path)).map_err(storage)?;
-            if row.is_some_and(|row| !kv2::is_as_it_came(&row.group)) {
+            if SecretStore::differs_from_source(source.worker, source.operator, &path)? {
                 changed.push(path);
             }
         }
@@ -259,19 +242,18 @@ async fn changed(source: &Source<'_>) -> Result<Vec<String>, Refusal> {
     }
 }
 
-/// Secrets that were removed here since the switch.
-fn removed(source: &Source<'_>) -> Result<BTreeMap<String, Removed>, Refusal> {
-    let keys = source.worker.app.barrier.keyring()?;
-    let parent = kv2::removed_of(&keys, source.mount.id);
-    let rows = source.worker.reader().children(Table::Works, &parent.0, None, usize::MAX).map_err(storage)?;
-    let removed = rows.into_iter().map(|row| {
-        let name = keys.names().open(parent, row.key.get(parent.0.len()..).unwrap_or_default()).map_err(integrity)?;
-        let opened = keyward_state::draft::open(&keys, Table::Works, &row)?;
-        let removed = serde_json::from_slice(opened.body.expose());
-        let removed = removed.map_err(|error| Refusal::damaged("row of a removed secret", error))?;
-        Ok((String::from_utf8_lossy(&name).into_owned(), removed))
-    });
-    removed.collect()
+/// Whether a rule in force mentions the owner or the classification of secrets.
+fn rules_read_attributes(worker: &Worker) -> Result<bool, Refusal> {
+    let (tables, keys) = (worker.tables()?, worker.app.barrier.keyring()?);
+    let mut seen = Seen { keyring: &keys, reader: worker.reader() };
+    // JSON rules can only demand a low classification, and a secret in a store counts as class 2.
+    for document in tables.rules.documents.values().filter(|document| document.language == Language::Cedar) {
+        let text = rows::text(&mut seen, &document.place)?.document.text;
+        if text.contains("owner_team") || text.contains("classification") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Leaves the mount as it is, and says which secrets stand in the way.
@@ -306,8 +288,8 @@ async fn turn(source: &Source<'_>, facts: &RefCell<Facts>, pass: u64) -> Result<
         put(draft, &mount)?;
         migration.state = State::Copied;
         migration.put(draft, mount.id)?;
-        draft.remove(Table::Works, &kv2::may_go_back_key(mount.id))?;
-        forget_removals(draft, mount.id, &mut usize::MAX.clone()).map(drop)
+        SecretStore::track_removals(draft, source.operator, false)?;
+        SecretStore::forget_removals(draft, source.operator, &mut usize::MAX.clone()).map(drop)
     };
     source.worker.write(facts, write).await?;
     Ok(())

@@ -15,7 +15,7 @@ use super::walk::Walk;
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
 use crate::core::work::Left;
-use crate::engines::kv2;
+use crate::secrets::SecretStore;
 
 /// Secrets of one step.
 const SECRETS_PER_STEP: usize = 256;
@@ -193,10 +193,9 @@ fn put_some(
 }
 
 fn put(draft: &mut Draft<'_>, mount: Id, path: &str, came: &Came) -> Result<(), Refusal> {
-    let tree = kv2::tree_of(mount);
     match came {
-        Came::Changed(changed) => changed.put(draft, tree, path),
-        Came::Gone => kv2::erase(draft, tree, path),
+        Came::Changed(changed) => changed.put(draft, mount, path),
+        Came::Gone => SecretStore::discard(draft, super::operator(mount), path),
         Came::Same(_) | Came::Noted(_) => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::source::Source;
 use super::walk::Walk;
 use crate::core::refusal::Refusal;
-use crate::engines::kv1::canonical;
+use crate::secrets::canonical;
 
 /// How long names are counted. What is more is said to be more.
 const COUNTED_FOR: Duration = Duration::from_secs(20);

@@ -3,17 +3,14 @@
 use std::collections::BTreeMap;
 
 use keyward_kv::{Deletion, Imported, ImportedVersion, SecretRecord, Status, to_stored};
-use keyward_model::{Id, SecretBytes, Table, Timestamp};
+use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_providers::kv::Metadata;
 use keyward_state::Draft;
-use keyward_state::error::{integrity, storage};
-use keyward_state::tree::Tree;
 use keyward_wire::json::Raw;
 
 use super::source::Source;
 use crate::core::refusal::Refusal;
-use crate::engines::kv1::canonical;
-use crate::engines::kv2;
+use crate::secrets::{ImportedRecord, Origin, SecretStore, canonical};
 
 /// Bytes of values that are fetched of one secret at a time: what is larger comes in pieces.
 const BYTES_AT_ONCE: usize = 4 << 20;
@@ -75,24 +72,10 @@ impl Changed {
     ///
     /// # Errors
     /// A row cannot be read.
-    pub(super) fn put(&self, draft: &mut Draft<'_>, tree: Tree, path: &str) -> Result<(), Refusal> {
-        let found = kv2::current(draft, tree, path)?;
-        let known = found.as_ref().map(|(_, record)| record);
-        let id = known.map_or_else(|| Id::random(draft.entropy()), |known| known.id);
-        let mut said = self.said.clone();
-        for version in said.versions.iter_mut().filter(|version| !version.destroyed) {
-            version.blob = match self.values.get(&version.number) {
-                None => version.blob_in(known),
-                Some(value) => {
-                    let blob = draft.reserve_blob();
-                    draft.put_version(blob, id, version.number, value.expose());
-                    Some(blob)
-                }
-            };
-        }
-        let mut record = SecretRecord::imported(id, said, draft.now());
-        let key = kv2::succeed(draft, tree, path, found, &mut record)?;
-        kv2::put_as_it_came(draft, &key, &record)
+    pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
+        let record =
+            ImportedRecord { metadata: self.said.clone(), values: &self.values, origin: Origin::ExternalStore };
+        SecretStore::import_record(draft, super::operator(mount), path, record)
     }
 }
 
@@ -105,7 +88,7 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refus
         return Ok(Came::Noted("a secret cannot have this path here: it stays behind".into()));
     }
     let Some(found) = source.metadata(path).await? else { return Ok(Came::Gone) };
-    let known = known(source, path)?;
+    let known = source.local_record(path)?;
     let now = source.worker.app.barrier.judged_at();
     let mut said = imported(found);
     let is_deleted = |version: &ImportedVersion| version.deletion.is_some_and(|at| at <= now);
@@ -148,7 +131,7 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refus
 pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<Came, Refusal> {
     let noted = |what: &str| Ok(Came::Noted(what.to_owned()));
     let Some(found) = source.metadata(path).await? else { return noted("is gone from the store since it was copied") };
-    let Some(known) = known(source, path)? else { return noted("is not here yet") };
+    let Some(known) = source.local_record(path)? else { return noted("is not here yet") };
     let mut said = imported(found);
     for version in &mut said.versions {
         version.blob = version.blob_in(Some(&known)).filter(|_| !version.destroyed);
@@ -160,38 +143,11 @@ pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<Came, Ref
         let Some(theirs) = source.read(path, version.number).await? else {
             return noted("changed in the store since it was copied");
         };
-        if to_stored(theirs.expose()).expose() != value_here(source, &known, version.number, version.blob)?.expose() {
+        if !SecretStore::has_value(source.worker, source.operator, path, version.number, theirs.expose())? {
             return Ok(Came::Noted(format!("version {} has another value there", version.number)));
         }
     }
     Ok(Came::Same(size(&said)))
-}
-
-/// A value of ours, as it is stored.
-///
-/// # Errors
-/// It cannot be read or does not open.
-pub(super) fn value_here(
-    source: &Source<'_>,
-    record: &SecretRecord,
-    number: u64,
-    blob: u64,
-) -> Result<SecretBytes, Refusal> {
-    let blob = source.worker.reader().version(blob).map_err(storage)?;
-    let blob = blob.ok_or_else(|| Refusal::internal(format!("version {number} has no blob")))?;
-    let keys = source.worker.app.barrier.keyring()?;
-    Ok(keys.open_version(record.id, number, &blob.wrapped, &blob.payload).map_err(integrity)?)
-}
-
-/// The record here, if there is one.
-///
-/// # Errors
-/// It cannot be read.
-pub(super) fn known(source: &Source<'_>, path: &str) -> Result<Option<SecretRecord>, Refusal> {
-    let barrier = &source.worker.app.barrier;
-    let key = kv2::secrets(&source.mount).key(&*barrier.keyring()?, path);
-    let opened = barrier.read(source.worker.reader(), Table::Secrets, &key)?;
-    opened.map(|opened| kv2::decode(&opened)).transpose()
 }
 
 /// Whether a record says what the store says, whose versions know their blobs here.

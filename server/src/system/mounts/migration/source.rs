@@ -1,47 +1,52 @@
-//! The store that secrets come from, asked by the server itself.
+//! The external store of a migration, asked by the server itself.
 
 use std::cell::RefCell;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use keyward_cedar::Action;
+use keyward_kv::SecretRecord;
 use keyward_model::SecretBytes;
-use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::event::EventKind;
 use keyward_providers::Fault;
-use keyward_providers::kv::{Change, Metadata, Which};
+use keyward_providers::kv::Metadata;
 
 use crate::core::app::Worker;
+use crate::core::authorization::{
+    Authorization, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
+};
 use crate::core::mounts::Mount;
-use crate::core::provider::{Allowed, Provider};
 use crate::core::record::Facts;
 use crate::core::references;
 use crate::core::refusal::{Problem, Refusal};
+use crate::secrets::SecretStore;
 
-/// The store that a mount's secrets stand in, or stood in.
+/// The external store that a mount uses, or used before the switch.
 pub(super) struct Source<'a> {
     /// The thread's own parts.
     pub worker: &'a Worker,
-    /// The mount as that store knows it.
+    /// The mount as a mount of that store.
     pub mount: Arc<Mount>,
-    provider: Rc<dyn Provider>,
+    /// For the store and for the local rows.
+    pub operator: OperatorAuthorization,
+    /// Reads are not recorded: nobody is shown what they return.
+    unrecorded: RefCell<Facts>,
 }
 
 impl<'a> Source<'a> {
     /// The store behind a mount, as a mount of `kind`.
     ///
     /// # Errors
-    /// Secrets of that kind have no versions; sealed.
+    /// Secrets of that kind have no versions.
     pub(super) fn of(worker: &'a Worker, mount: &Mount, kind: &str) -> Result<Self, Refusal> {
-        let engine = worker.app.registry.engine(kind);
-        let provider = engine.and_then(|engine| engine.provider);
-        let provider = provider.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?;
+        let engine = worker.app.registry.engine(kind).filter(|engine| engine.provider.is_some());
+        let engine = Some(engine.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?);
         let mount = Arc::new(Mount { kind: kind.to_owned().into(), engine, ..mount.clone() });
-        Ok(Self { worker, provider: provider(worker, &mount)?, mount })
+        let unrecorded = RefCell::new(Facts::of_server(&worker.app.barrier));
+        Ok(Self { worker, operator: super::operator(mount.id), mount, unrecorded })
     }
 
-    /// What a record of this work says of single secrets. Only changes there get one: what is read is shown to nobody.
-    fn facts(&self) -> RefCell<Facts> {
-        RefCell::new(Facts::of_server(&self.worker.app.barrier))
+    fn authorize<'s, O>(&'s self, path: &'s str, operation: O) -> Result<Authorization<'s, O>, Refusal> {
+        self.operator.authorize(self.worker, &self.mount, path, operation, &self.unrecorded)
     }
 
     /// The names in a folder, sorted. That of a folder ends with a slash.
@@ -49,62 +54,56 @@ impl<'a> Source<'a> {
     /// # Errors
     /// As the store refuses.
     pub(super) async fn list(&self, folder: &str) -> Result<Vec<String>, Refusal> {
-        let facts = self.facts();
-        let allowed = Allowed::of_server(self.worker, &self.mount, folder.to_owned(), Action::List, &facts);
-        let mut names = unless_absent(self.provider.list(&allowed).await)?.unwrap_or_default();
+        let mut names = SecretStore::list(&self.authorize(folder, List::Folder)?).await?;
         names.sort_unstable();
         Ok(names)
     }
 
-    /// What is known of a secret, if there is one.
+    /// The metadata of a secret, if it exists.
     ///
     /// # Errors
     /// As the store refuses.
     pub(super) async fn metadata(&self, path: &str) -> Result<Option<Metadata>, Refusal> {
-        let facts = self.facts();
-        let allowed = Allowed::of_server(self.worker, &self.mount, path.to_owned(), Action::ReadMetadata, &facts);
-        unless_absent(self.provider.metadata(&allowed).await)
+        unless_absent(SecretStore::metadata(&self.authorize(path, ReadMetadata)?).await)
     }
 
-    /// The value of a version, if it can be had.
+    /// The value of a version, if the store gives it.
     ///
     /// # Errors
     /// As the store refuses.
     pub(super) async fn read(&self, path: &str, version: u64) -> Result<Option<SecretBytes>, Refusal> {
-        let facts = self.facts();
-        let allowed = Allowed::of_server(self.worker, &self.mount, path.to_owned(), Action::Read, &facts);
-        let value = unless_absent(self.provider.read(&allowed, Which::Version(version)).await)?;
-        Ok(value.map(|value| value.data))
+        let read = self.authorize(path, Read::new(VersionSelector::Number(version), Reason::Copy))?;
+        Ok(unless_absent(SecretStore::read(&read).await)?.map(|value| value.data))
     }
 
-    /// Changes a secret there, with a record of what came of it.
+    /// The local record of a secret, if there is one.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub(super) fn local_record(&self, path: &str) -> Result<Option<SecretRecord>, Refusal> {
+        SecretStore::migrated_record(self.worker, self.operator, path)
+    }
+
+    /// Changes a secret in the store, and records the outcome. There is no event: for watchers it changed when it changed here.
     ///
     /// # Errors
     /// As the store refuses; it cannot be recorded.
-    pub(super) async fn change(&self, path: &str, action: Action, change: Change<'_>) -> Result<(), Refusal> {
-        let facts = self.facts();
-        let kind = match action {
+    pub(super) async fn change(&self, path: &str, change: Change) -> Result<(), Refusal> {
+        let mut facts = Facts::of_server(&self.worker.app.barrier);
+        let kind = match change.action() {
             Action::Delete => EventKind::SecretDeleted,
             Action::Destroy => EventKind::VersionDestroyed,
             _ => EventKind::VersionCreated,
         };
-        facts.borrow_mut().set(kind, action.name(), "kv2");
-        let keys = self.worker.app.barrier.keyring()?;
-        facts.borrow_mut().tell_secret(references::of_path(&keys, &self.mount, path, None));
-        let allowed = Allowed::of_server(self.worker, &self.mount, path.to_owned(), action, &facts);
-        let came = self.provider.change(&allowed, change).await;
-        // No watcher hears of it: to them the secret changed when it was changed here.
-        let (outcome, code) = match &came {
-            Ok(_) => (EventOutcome::Success, None),
-            Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code)),
-        };
-        let recorded = self.worker.record(&facts.borrow(), outcome, code);
-        recorded.await?;
-        came.map(drop)
+        facts.set(kind, change.action().name(), "kv2");
+        facts.tell_secret(references::of_path(&*self.worker.app.barrier.keyring()?, &self.mount, path, None));
+        let facts = RefCell::new(facts);
+        let authorization = self.operator.authorize(self.worker, &self.mount, path, change, &facts)?;
+        authorization.record(SecretStore::send(&authorization).await).await.map(drop)
     }
 }
 
-/// What is not there, or not any more, is no error.
+/// A secret or version that is gone is no error.
 fn unless_absent<T>(found: Result<T, Refusal>) -> Result<Option<T>, Refusal> {
     match found {
         Ok(found) => Ok(Some(found)),

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use keyward_kv::KvConfig;
-use keyward_model::{Id, Table};
-use keyward_state::{Columns, Draft};
+use keyward_model::Id;
+use keyward_state::Draft;
 
 use super::pass::Pass;
 use super::row::{Before, Seen, State, still};
@@ -15,6 +15,7 @@ use crate::core::mounts::{Closed, put};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
 use crate::engines::kv2;
+use crate::secrets::SecretStore;
 
 /// How long changes may take that are on their way to the store. Longer than one request there.
 const CHANGES_END_MAX: Duration = Duration::from_secs(8);
@@ -103,7 +104,7 @@ async fn catch_up(source: &Source<'_>, facts: &RefCell<Facts>, pass: &mut Pass) 
         migration.before = Some(Before { kind: kind.into_owned(), kv, until: draft.now() });
         migration.state = State::Switched;
         migration.put(draft, id)?;
-        Ok(draft.put(Table::Works, &kv2::may_go_back_key(id), Columns::default(), b"")?)
+        SecretStore::track_removals(draft, source.operator, true)
     };
     worker.write(facts, write).await?;
     Ok(())

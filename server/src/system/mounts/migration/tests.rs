@@ -2,17 +2,20 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keyward_kv::{KvConfig, to_stored};
+use keyward_kv::{MetadataChange, Verb, to_stored};
 use keyward_model::ManualClock;
-use keyward_providers::kv::{Change, Changed, Metadata, Value as Found, Which};
+use keyward_providers::kv::{self, Changed, Metadata, Value as Found, Which};
+use keyward_wire::fields::{Check, Params};
+use keyward_wire::json::{Limits, Object};
 use serde_json::Value;
 
 use super::work::Works;
 use super::*;
 use crate::core::app::Worker;
+use crate::core::authorization::{Authorization, Change, List, Read, ReadMetadata, Reason, VersionSelector};
 use crate::core::endpoint::{Engine, Reply};
-use crate::core::provider::{Allowed, Provider};
-use crate::core::record::Receipt;
+use crate::core::provider::Provider;
+use crate::core::record::Facts;
 use crate::core::registry::Registry;
 use crate::engines::store;
 use crate::house::REGISTRY;
@@ -20,7 +23,7 @@ use crate::system::mounts::closing::facts_of_server;
 use crate::testing::{ask, on_a_node_of};
 
 /// A store that is the mount `there` of the same node: each of its paths can be asked for, too.
-struct There(Arc<Mount>);
+struct There(Arc<Mount>, RefCell<Facts>);
 
 static THERE: Engine = Engine {
     kind: "there",
@@ -28,46 +31,64 @@ static THERE: Engine = Engine {
     otherwise: &store::kv2::OTHER,
     provider: Some(|worker, _| {
         let tables = worker.tables()?;
-        Ok(Rc::new(There(Arc::clone(tables.mounts.get("there/").ok_or(Refusal::Absent)?))))
+        Ok(Rc::new(There(
+            Arc::clone(tables.mounts.get("there/").ok_or(Refusal::Absent)?),
+            RefCell::new(facts_of_server(worker)),
+        )))
     }),
     ..Engine::SECRETS
 };
 
-macro_rules! there {
-    ($self:ident, $allowed:ident, |$inner:ident| $ask:expr) => {
-        Box::pin(async move {
-            $allowed.demand(&[$allowed.action()])?;
-            let (worker, path) = ($allowed.worker(), $allowed.path().to_owned());
-            let facts = RefCell::new($allowed.facts().borrow().clone());
-            let $inner = Allowed::of_server(worker, &$self.0, path, $allowed.action(), &facts);
-            $ask.await
-        })
-    };
+impl There {
+    fn authorize<'a, O>(&'a self, worker: &'a Worker, path: &'a str, operation: O) -> Authorization<'a, O> {
+        operator(self.0.id).authorize(worker, &self.0, path, operation, &self.1).unwrap()
+    }
 }
 
 impl Provider for There {
-    fn read<'a>(&'a self, allowed: &'a Allowed<'_>, which: Which) -> Reply<'a, Found> {
-        there!(self, allowed, |inner| worker_of(&inner, &self.0)?.read(&inner, which))
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Found> {
+        let version =
+            if let Which::Version(number) = which { VersionSelector::Number(number) } else { VersionSelector::Current };
+        Box::pin(
+            async move { SecretStore::read(&self.authorize(worker, path, Read::new(version, Reason::Disclose))).await },
+        )
     }
 
-    fn metadata<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, Metadata> {
-        there!(self, allowed, |inner| worker_of(&inner, &self.0)?.metadata(&inner))
+    fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
+        Box::pin(async move { SecretStore::metadata(&self.authorize(worker, path, ReadMetadata)).await })
     }
 
-    fn list<'a>(&'a self, allowed: &'a Allowed<'_>) -> Reply<'a, Vec<String>> {
-        there!(self, allowed, |inner| worker_of(&inner, &self.0)?.list(&inner))
+    fn list<'a>(&'a self, worker: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>> {
+        Box::pin(async move { SecretStore::list(&self.authorize(worker, folder, List::Folder)).await })
     }
 
-    fn change<'a>(&'a self, allowed: &'a Allowed<'_>, change: Change<'a>) -> Reply<'a, (Changed, Option<Receipt>)> {
-        there!(self, allowed, |inner| async {
-            let (changed, _) = worker_of(&inner, &self.0)?.change(&inner, change).await?;
-            Ok((changed, None))
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: kv::Change<'a>) -> Reply<'a, Changed> {
+        let signed = |numbers: &[u64]| numbers.iter().map(|number| i64::try_from(*number).unwrap()).collect();
+        let change = match change {
+            kv::Change::Write { data, cas } => {
+                Change::write(to_stored(data.expose()), cas.map(|cas| cas.try_into().unwrap()))
+            }
+            kv::Change::Delete(None) => Change::DeleteCurrent,
+            kv::Change::Delete(Some(numbers)) => Change::DeleteVersions(signed(numbers)),
+            kv::Change::Destroy(numbers) => Change::Destroy(signed(numbers)),
+            kv::Change::Remove => Change::Remove,
+            kv::Change::Describe { settings, patch: false } => {
+                let params =
+                    Params::from_body(Object::parse(settings.as_bytes(), &Limits::DEFAULT).unwrap(), Check::Handler);
+                Change::UpdateMetadata(
+                    Box::new(MetadataChange::from_params(&params, Verb::Write).unwrap()),
+                    Verb::Write,
+                )
+            }
+            other => panic!("no migration sends {other:?}"),
+        };
+        Box::pin(async move {
+            let authorization = self.authorize(worker, path, change);
+            let (mut applied, _) =
+                worker.write(&self.1, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?;
+            Ok(Changed { version: applied.versions.pop(), ..Changed::default() })
         })
     }
-}
-
-fn worker_of(allowed: &Allowed<'_>, mount: &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal> {
-    allowed.worker().provider(mount)
 }
 
 /// Runs `test` where the mount `m` has its secrets in the mount `there`.
@@ -159,12 +180,14 @@ async fn fill(worker: &Rc<Worker>) {
     write(worker, "there/data/app", "both a secret and a folder").await;
     write(worker, "there/data/app/deep/er/still", "x").await;
     done(worker, "POST", "there/metadata/empty", r#"{"max_versions":3}"#).await;
-    let tree = kv2::secrets(worker.tables().unwrap().mounts.get("there/").unwrap());
+    let there = There(
+        Arc::clone(worker.tables().unwrap().mounts.get("there/").unwrap()),
+        RefCell::new(facts_of_server(worker)),
+    );
     let many = |draft: &mut Draft<'_>| {
         for number in 0..300 {
             let value = to_stored(format!(r#"{{"k":"value {number}"}}"#).as_bytes());
-            let (path, config) = (format!("many/{number}"), KvConfig::default());
-            kv2::add_version(draft, tree, &path, &config, None, kv2::Caller::default(), value.expose())?;
+            SecretStore::apply(draft, &there.authorize(worker, &format!("many/{number}"), Change::write(value, None)))?;
         }
         Ok(())
     };

@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 
 use super::source::Source;
 use crate::core::refusal::Refusal;
-use crate::engines::kv2;
+use crate::secrets::SecretStore;
 
 /// Folders that are listed at once.
 const FOLDERS_AT_ONCE: usize = 16;
@@ -92,9 +92,9 @@ impl Walk {
             Some(names) => names,
             None => self.look_ahead(source, &folder).await?,
         };
-        let (keys, reader) = (source.worker.app.barrier.keyring()?, source.worker.reader());
-        let tree = kv2::secrets(&source.mount);
-        for name in tree.list(&keys, reader, folder.trim_end_matches('/'))? {
+        let local =
+            |folder: &str, recursive| SecretStore::migrated_names(source.worker, source.operator, folder, recursive);
+        for name in local(folder.trim_end_matches('/'), false)? {
             if names.binary_search(&name).is_ok() {
                 continue;
             }
@@ -102,7 +102,7 @@ impl Walk {
             match path.strip_suffix('/') {
                 None => self.gone.push(path),
                 Some(inner) => {
-                    let below = tree.scan(&keys, reader, inner)?;
+                    let below = local(inner, true)?;
                     self.gone.extend(below.into_iter().map(|name| format!("{path}{name}")));
                 }
             }

@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use keyward_model::{Id, Table};
+use keyward_model::Id;
 use keyward_providers::Fault;
 use keyward_state::Draft;
-use keyward_state::tree::Walk;
 
 use super::pass::{Pass, Task};
 use super::row::{self, Migration, State, still};
 use super::source::Source;
-use super::{back, forget, switch};
+use super::{back, forget, operator, switch};
 use crate::core::app::Worker;
 use crate::core::job::{On, Stop, repeat};
 use crate::core::mounts::{Closed, Mount};
@@ -21,7 +20,7 @@ use crate::core::provider::elsewhere;
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
 use crate::core::work::Left;
-use crate::engines::kv2;
+use crate::secrets::SecretStore;
 use crate::system::mounts::closing::facts_of_server;
 
 /// How often it looks for work.
@@ -197,8 +196,7 @@ async fn settle(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64, s
 
 /// Removes some of what was copied, and with the last of it the migration.
 async fn cancel(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64) -> Result<Left, Refusal> {
-    let keys = worker.app.barrier.keyring()?;
-    let paths = Walk::of(mount, Table::Secrets).some(&keys, worker.reader(), SECRETS_PER_COMMAND)?;
+    let paths = SecretStore::next_paths(worker, &mut SecretStore::walk_records(operator(mount)), SECRETS_PER_COMMAND)?;
     let write = |draft: &mut Draft<'_>| {
         if still(draft, mount, pass)?.is_none() {
             return Ok(Left::Nothing);
@@ -207,7 +205,7 @@ async fn cancel(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64) -
             if !draft.has_room(0) {
                 break;
             }
-            kv2::erase(draft, kv2::tree_of(mount), path)?;
+            SecretStore::discard(draft, operator(mount), path)?;
         }
         if !paths.is_empty() {
             return Ok(Left::Some);

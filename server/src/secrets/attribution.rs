@@ -1,4 +1,4 @@
-//! Whom the metadata of a secret names for what a request does to it.
+//! The caller as the metadata of a secret names it.
 
 use std::sync::Arc;
 
@@ -7,31 +7,19 @@ use keyward_model::Id;
 use sha2::{Digest, Sha256};
 
 use crate::core::app::Worker;
-use crate::core::context::Context;
 use crate::core::refusal::Refusal;
 use crate::core::token::{Session, Token};
 
 /// The format of the data from which on every node reads a record that names somebody.
 const FORMAT: u32 = 2;
 
-/// Who asks, as records of secrets name them. The default is nobody.
+/// The author of a change. The default is unknown.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Caller<'a>(Option<(&'a str, Client)>);
+pub(super) struct Caller<'a>(Option<(&'a str, Client)>);
 
 impl<'a> Caller<'a> {
-    /// The caller of a request; nobody as long as a node of an older release may have to read the record.
-    ///
-    /// # Errors
-    /// Sealed meanwhile, or a row cannot be read.
-    pub fn of(context: &'a Context<'_>) -> Result<Self, Refusal> {
-        Self::of_session(context.worker, Some(context.session()?))
-    }
-
-    /// The same by the session; the server itself has none, and is nobody.
-    ///
-    /// # Errors
-    /// Sealed meanwhile, or a row cannot be read.
-    pub fn of_session(worker: &Worker, session: Option<&'a Arc<Session>>) -> Result<Self, Refusal> {
+    /// Unknown for the server's own work, and as long as a node of an older release may have to read the record.
+    pub(super) fn of(worker: &Worker, session: Option<&'a Arc<Session>>) -> Result<Self, Refusal> {
         let Some(session) = session else { return Ok(Self::default()) };
         if worker.tables()?.format < FORMAT {
             return Ok(Self::default());
@@ -40,8 +28,8 @@ impl<'a> Caller<'a> {
         Ok(Self(Some((&token.display_name, client(token)))))
     }
 
-    /// What is kept of this caller's `deed`.
-    pub fn did(self, deed: Deed) -> Option<Arc<Attribution>> {
+    /// The attribution of an operation by this caller.
+    pub(super) fn did(self, deed: Deed) -> Option<Arc<Attribution>> {
         self.0.map(|(actor, client)| Arc::new(Attribution::new(actor, client, deed)))
     }
 }

@@ -8,7 +8,7 @@ use keyward_state::draft::open;
 use keyward_state::tenant::Tenant;
 use serde_json::{Value, json};
 
-use super::super::secrets;
+use super::super::rows::tree_of;
 use super::*;
 use crate::core::app::Worker;
 use crate::core::pep;
@@ -112,7 +112,7 @@ fn nobody_is_named_before_every_node_can_read_it() {
         worker.write(&facts, older).await.unwrap();
         assert_eq!(ask(worker, "root", "POST", "secret/data/b", write).await.0, 200);
         let key = |path| {
-            secrets(worker.tables().unwrap().mounts.get("secret/").unwrap())
+            tree_of(worker.tables().unwrap().mounts.get("secret/").unwrap())
                 .key(&worker.app.barrier.keyring().unwrap(), path)
         };
         let layout = |path| {

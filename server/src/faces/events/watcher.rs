@@ -1,5 +1,6 @@
 //! One watcher: a task on the thread of its connection. It ends with its client, its token or its time.
 
+use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,23 +9,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
+use keyward_cedar::Sender;
 use keyward_policy::Operation;
 use keyward_wire::answer::{BoxError, Stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::change::{self, Heard, Kind, Told};
-use super::{Events, Place};
 use crate::core::app::Worker;
+use crate::core::authorization::Authorizer;
 use crate::core::context::Context;
-use crate::core::decision::Question;
+use crate::core::events::change::{Heard, Kind, Told};
+use crate::core::events::{Events, Place};
 use crate::core::grants::rows::{holder, is_holder};
-use crate::core::mounts::Mount;
+use crate::core::record::Facts;
 use crate::core::references;
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::request::Request;
-use crate::core::rights::Rights;
 use crate::core::token::Session;
+use crate::secrets::SecretStore;
 
 /// The path that policies name to let somebody hear of all changes, also of secrets that they may not see, or of none.
 const PATH: &str = "events";
@@ -44,18 +46,18 @@ const PIECES_MAX: usize = 2;
 
 /// What somebody watches for.
 #[derive(Debug, Default)]
-pub struct Wish {
+pub(super) struct Wish {
     /// Only secrets whose URI is this one, or begins with it if it ends with a slash.
-    pub uri: Option<String>,
+    pub(super) uri: Option<String>,
     /// Only these kinds; none means all.
-    pub kinds: Vec<Kind>,
+    pub(super) kinds: Vec<Kind>,
     /// Where the watcher was before, as the client says it.
-    pub after: Option<String>,
+    pub(super) after: Option<String>,
 }
 
 /// What a watcher is told.
 #[derive(Debug)]
-pub enum Message<'a> {
+pub(super) enum Message<'a> {
     /// It is at this place, and there is nothing to tell.
     At(Place),
     /// Something changed. The URI is that of the secret, for those who may know it.
@@ -65,11 +67,14 @@ pub enum Message<'a> {
 }
 
 /// Writes a message as it is sent.
-pub type Write = fn(&Message<'_>, &mut Vec<u8>);
+pub(super) type Write = fn(&Message<'_>, &mut Vec<u8>);
 
 struct Watcher {
     worker: Rc<Worker>,
     request: Request,
+    /// The proof that came with the request.
+    sender: Sender,
+    facts: RefCell<Facts>,
     wish: Wish,
     write: Write,
     _seat: Seat,
@@ -95,7 +100,7 @@ fn events(worker: &Worker) -> &Events {
 ///
 /// # Errors
 /// It may not watch, or has too many streams already.
-pub fn watch(context: &Context<'_>, wish: Wish, write: Write) -> Result<Stream, Refusal> {
+pub(super) fn watch(context: &Context<'_>, wish: Wish, write: Write) -> Result<Stream, Refusal> {
     let (session, rights) = (context.session()?, context.rights()?);
     if rights.is_denied(Operation::Read, PATH) {
         return Err(Refusal::Denied);
@@ -106,7 +111,8 @@ pub fn watch(context: &Context<'_>, wish: Wish, write: Write) -> Result<Stream, 
         return Err(Refusal::explained(Problem::RATE_LIMITED, "one caller has at most 5 streams of events at a node"));
     }
     let seat = Seat { worker: Rc::clone(&worker), subject };
-    let watcher = Watcher { worker, request: context.request.without_body(), wish, write, _seat: seat };
+    let (request, facts) = (context.request.without_body(), context.facts().clone());
+    let watcher = Watcher { worker, request, sender: context.permit.sender().proof(), facts, wish, write, _seat: seat };
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     drop(tokio::task::spawn_local(async move {
         // Its own token, or this node, ends it: the client comes again, and learns what there is to learn.
@@ -170,7 +176,8 @@ impl Watcher {
         let session = self.request.token().map(|token| self.worker.session(token)).transpose()?.flatten();
         let Some(session) = session else { return Ok(None) };
         let is_open = self.worker.identity(&session)?.is_none_or(|identity| identity.open);
-        Ok(Some(session).filter(|_| is_open))
+        let is_denied = self.worker.rights(&session)?.is_denied(Operation::Read, PATH);
+        Ok(Some(session).filter(|_| is_open && !is_denied))
     }
 
     /// When the token ends.
@@ -184,11 +191,11 @@ impl Watcher {
         if changes.is_empty() {
             return Ok(());
         }
-        let rights = self.worker.rights(session)?.for_request(&self.request);
+        let authorizer = Authorizer::new(&self.worker, session, &self.request, self.sender, &self.facts);
         for change in changes {
-            let Some(told) = change.open(&self.worker)? else { continue };
+            let Some(told) = change.open() else { continue };
             if (self.wish.kinds.is_empty() || self.wish.kinds.contains(&told.kind))
-                && let Some(uri) = self.see(session, &rights, told)?
+                && let Some(uri) = self.see(authorizer, change, told)?
             {
                 (self.write)(&Message::Change(change.place, told, uri), text);
             }
@@ -197,20 +204,20 @@ impl Watcher {
     }
 
     /// Whether the watcher is told of a change, and the URI if it may know that.
-    fn see(&self, session: &Session, rights: &Rights<'_>, told: &Told) -> Result<Option<Option<String>>, Refusal> {
+    fn see(&self, authorizer: Authorizer<'_>, change: &Heard, told: &Told) -> Result<Option<Option<String>>, Refusal> {
         let uri = match (told.kind, told.grant) {
             (Kind::PolicyActivated, _) => return Ok(Some(None)),
             (_, Some(id)) => {
                 let grant = self.worker.grant_by_id(id)?;
-                let Some(own) = grant.filter(|found| is_holder(session, &found.grant.holder)) else { return Ok(None) };
+                let Some(own) = grant.filter(|found| is_holder(authorizer.session(), &found.grant.holder)) else {
+                    return Ok(None);
+                };
                 Some(own.grant.uri.clone())
             }
             _ => {
-                let tables = self.worker.tables()?;
-                let found = told.secret.as_ref().and_then(|(id, path)| Some((change::mount_of(&tables, *id)?, path)));
-                found
-                    .filter(|(mount, path)| may_know(rights, &tables.mounts, mount, path))
-                    .map(|(mount, path)| references::uri(&format!("{}://", mount.scheme()), &mount.path, path))
+                let reference = told.reference.as_deref().unwrap_or_default();
+                let secret = SecretStore::changed_secret(authorizer, change, reference)?;
+                secret.map(|(mount, path)| references::uri(&format!("{}://", mount.scheme()), &mount.path, &path))
             }
         };
         let is_wanted = match (&uri, &self.wish.uri) {
@@ -218,20 +225,10 @@ impl Watcher {
             (Some(uri), Some(wanted)) if wanted.ends_with('/') => uri.starts_with(wanted.as_str()),
             (Some(uri), Some(wanted)) => uri.split(['#', '?']).next() == Some(wanted),
             (None, Some(_)) => false,
-            (None, None) => rights.permit(Operation::Read, PATH),
+            (None, None) => authorizer.rights()?.permit(Operation::Read, PATH),
         };
         Ok(is_wanted.then_some(uri))
     }
-}
-
-/// Whether somebody may read a secret's metadata or its value, so that they may know that it changed.
-fn may_know(rights: &Rights<'_>, mounts: &crate::core::mounts::MountTable, mount: &Mount, path: &str) -> bool {
-    ["metadata/", "data/", ""].into_iter().any(|family| {
-        let asked = format!("{}{family}{path}", mount.path);
-        // Of a mount without such a family this is another secret.
-        let is_it = Question::at(mounts, Operation::Read, &asked).is_some_and(|question| question.path == path);
-        is_it && rights.permit(Operation::Read, &asked)
-    })
 }
 
 /// What the task sends, as the body of the answer.
