@@ -83,6 +83,12 @@ impl Capabilities {
         Self(self.0 | other.0)
     }
 
+    /// The capabilities that are in both sets.
+    #[must_use]
+    pub const fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
     /// Whether all of `other` is in this set.
     pub const fn contains(self, other: Self) -> bool {
         self.0 & other.0 == other.0

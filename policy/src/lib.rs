@@ -28,7 +28,7 @@ pub mod names;
 
 pub mod grant;
 
-pub use acl::{Acl, Ask, Deciding, Verdict};
+pub use acl::{Acl, Ask, Deciding, SkipCause, SkippedRule, Verdict};
 pub use builtin::{DEFAULT_POLICY, RESPONSE_WRAPPING_POLICY};
 pub use capability::{Capabilities, Operation};
 pub use filter::KeysFilter;

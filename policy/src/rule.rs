@@ -57,6 +57,13 @@ pub struct Rule {
     pub expires: Option<Timestamp>,
 }
 
+impl Rule {
+    /// Whether the rule has expired.
+    pub fn is_expired(&self, now: Timestamp) -> bool {
+        self.expires.is_some_and(|at| now > at)
+    }
+}
+
 /// The name of a parameter that must be given.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Required {

@@ -56,22 +56,36 @@ pub(crate) fn is_balanced(path: &str) -> bool {
     pieces.next().is_some_and(|first| !first.contains("}}")) && pieces.all(|piece| piece.matches("}}").count() == 1)
 }
 
-/// `path` with every template replaced by what `subject` gives for it. `None` if one has no value, or one with a character
-/// of `forbidden` in it.
-pub(crate) fn resolve(path: &str, subject: &Subject, forbidden: &[char]) -> Option<String> {
-    let mut out = String::with_capacity(path.len() * 2);
+/// A rule path with its templates filled in.
+#[derive(Debug)]
+pub(crate) struct Rendered<'a> {
+    pub(crate) path: String,
+    /// `path` with `_` for each `*` and `+` that came from a value: only the policy's own wildcards remain.
+    pub(crate) masked: String,
+    /// The first directive whose value contains `/`.
+    pub(crate) slash: Option<&'a str>,
+    /// The first directive whose value contains `*` or `+`.
+    pub(crate) wildcard: Option<&'a str>,
+}
+
+/// Replaces every template in `path` by its value for `subject`.
+///
+/// # Errors
+/// The first directive that has no value.
+pub(crate) fn render<'a>(path: &'a str, subject: &Subject) -> Result<Rendered<'a>, &'a str> {
     let mut pieces = path.split("{{");
-    out.push_str(pieces.next()?);
+    let head = pieces.next().unwrap_or_default();
+    let mut out = Rendered { path: head.to_owned(), masked: head.to_owned(), slash: None, wildcard: None };
     for piece in pieces {
-        let (directive, text) = piece.split_once("}}")?;
-        let value = subject.value(directive.trim())?;
-        if value.contains(forbidden) {
-            return None;
-        }
-        out.push_str(value);
-        out.push_str(text);
+        let (directive, text) = piece.split_once("}}").ok_or(piece)?;
+        let directive = directive.trim();
+        let value = subject.value(directive).ok_or(directive)?;
+        out.slash = out.slash.or(value.contains('/').then_some(directive));
+        out.wildcard = out.wildcard.or(value.contains(['*', '+']).then_some(directive));
+        out.path.extend([value, text]);
+        out.masked.extend([&value.replace(['*', '+'], "_"), text]);
     }
-    Some(out)
+    Ok(out)
 }
 
 impl Subject {
@@ -155,7 +169,7 @@ mod tests {
             ("a/{{identity.entity.metadata.none}}/b", Some("a//b")),
             ("{{identity.entity.metadata.x}}", None),
             ("{{identity.entity.aliases.auth_userpass_1.id}}", Some("a1")),
-            ("{{identity.entity.aliases.auth_userpass_1.name}}", None), // holds a slash
+            ("{{identity.entity.aliases.auth_userpass_1.name}}", Some("a/da")),
             ("{{identity.entity.aliases.auth_userpass_1.metadata.k.v}}", Some("m")),
             ("{{identity.entity.aliases.auth_userpass_1.custom_metadata.c}}", Some("n")),
             ("{{identity.entity.aliases.other.id}}", None),
@@ -166,13 +180,9 @@ mod tests {
             ("{{}}", None),
         ] {
             assert!(is_balanced(path));
-            assert_eq!(resolve(path, &subject, &['*', '+', '/']).as_deref(), expected, "{path}");
-            assert_eq!(resolve(path, &Subject::default(), &[]), None, "{path}");
+            assert_eq!(render(path, &subject).ok().map(|rendered| rendered.path).as_deref(), expected, "{path}");
+            assert!(render(path, &Subject::default()).is_err(), "{path}");
         }
-        assert_eq!(
-            resolve("{{identity.entity.aliases.auth_userpass_1.name}}", &subject, &['*']).as_deref(),
-            Some("a/da")
-        );
     }
 
     #[test]

@@ -47,11 +47,32 @@ pub struct Verdict<'a> {
 
 impl Verdict<'_> {
     const SILENT: Self = Self { allowed: false, denied: false, sudo: false, pagination_limit: None, keys_filter: None };
+
+    /// Allows only what both verdicts allow.
+    fn stricter(self, other: Self) -> Self {
+        // A verdict carries one filter, so a listing that would need two is refused.
+        let filters_agree = self.keys_filter.zip(other.keys_filter).is_none_or(|(one, other)| one == other);
+        Self {
+            allowed: self.allowed && other.allowed && filters_agree,
+            denied: self.denied || other.denied,
+            sudo: self.sudo && other.sudo,
+            pagination_limit: self.pagination_limit.into_iter().chain(other.pagination_limit).min(),
+            keys_filter: self.keys_filter.or(other.keys_filter),
+        }
+    }
 }
 
 impl Acl {
     /// Decides `ask`. Allocates nothing unless the rule has conditions on parameters.
     pub fn decide(&self, ask: &Ask<'_>) -> Verdict<'_> {
+        let verdict = self.decide_by_entry(ask);
+        match &self.restricted {
+            None => verdict,
+            Some(restricted) => verdict.stricter(restricted.decide_by_entry(ask)),
+        }
+    }
+
+    fn decide_by_entry(&self, ask: &Ask<'_>) -> Verdict<'_> {
         if self.root {
             return Verdict { allowed: true, sudo: true, ..Verdict::SILENT };
         }

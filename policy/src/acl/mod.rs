@@ -5,6 +5,8 @@
 
 mod plus;
 
+mod templated;
+
 mod decide;
 
 mod report;
@@ -16,12 +18,14 @@ use keyward_model::Timestamp;
 
 pub use decide::{Ask, Verdict};
 pub use report::Deciding;
+pub use templated::{SkipCause, SkippedRule};
 
 use crate::capability::{Capabilities, Operation};
 use crate::rule::{Limits, Policy, Rule};
-use crate::template::{self, Subject};
+use crate::template::Subject;
 use crate::tree::Tree;
 use plus::PlusRule;
+use templated::Effect;
 
 /// The compiled rights of one set of policies. Cheap to ask, made once per set and kept until a policy changes, or one or a
 /// rule of it expires ([`Acl::is_good`]).
@@ -34,6 +38,8 @@ pub struct Acl {
     /// Patterns with `+` segments, the most specific first.
     plus: Vec<PlusRule>,
     entries: Vec<Entry>,
+    /// The same table plus the rules that only restrict (see `templated`), if there are any. Both must allow a request.
+    restricted: Option<Box<Acl>>,
     made: Timestamp,
     good_until: Option<Timestamp>,
 }
@@ -54,17 +60,22 @@ enum Pattern {
     Exact(String),
     /// The beginning of a path; the `*` is not part of it.
     Prefix(String),
-    /// A pattern with whole `+` segments, a `*` at its end included.
-    Plus(String),
+    /// A pattern with whole `+` segments, a `*` at its end included. Only the wildcards that are also in `masked` count.
+    Plus { text: String, masked: String },
 }
 
 impl Pattern {
     fn of(path: &str) -> Self {
-        let path = path.strip_prefix('/').unwrap_or(path);
-        if path == "+" || path.starts_with("+/") || path.contains("/+") {
-            return Self::Plus(path.to_owned());
+        Self::masked(path, path)
+    }
+
+    /// The pattern of `path`, in which a `*` or `+` is literal text unless `masked` has it at the same position.
+    fn masked(path: &str, masked: &str) -> Self {
+        let [path, masked] = [path, masked].map(|text| text.strip_prefix('/').unwrap_or(text));
+        if masked == "+" || masked.starts_with("+/") || masked.contains("/+") {
+            return Self::Plus { text: path.to_owned(), masked: masked.to_owned() };
         }
-        match path.strip_suffix('*') {
+        match path.strip_suffix('*').filter(|_| masked.ends_with('*')) {
             Some(prefix) => Self::Prefix(prefix.to_owned()),
             None => Self::Exact(path.to_owned()),
         }
@@ -73,7 +84,7 @@ impl Pattern {
     /// As a policy writes it.
     fn text(&self) -> String {
         match self {
-            Self::Exact(path) | Self::Plus(path) => path.clone(),
+            Self::Exact(path) | Self::Plus { text: path, .. } => path.clone(),
             Self::Prefix(path) => format!("{path}*"),
         }
     }
@@ -89,40 +100,39 @@ impl Acl {
     /// rules that `subject` has no value for, count as absent; one that is unreadable takes all rights. `root` is not a
     /// policy with rules: use [`Acl::root`].
     pub fn new(policies: &[Arc<Policy>], now: Timestamp, subject: &Subject) -> Self {
-        let mut merged: BTreeMap<Pattern, (Capabilities, Limits)> = BTreeMap::new();
-        let mut good_until: Option<Timestamp> = None;
-        let mut unreadable = false;
-        for policy in policies.iter().filter(|policy| !policy.is_expired(now)) {
-            good_until = match (good_until, policy.next_expiry(now)) {
-                (Some(a), Some(b)) => Some(a.min(b)),
-                (a, b) => a.or(b),
-            };
-            unreadable |= policy.unreadable;
-            for rule in &policy.rules {
-                if rule.expires.is_some_and(|at| now > at) {
-                    continue;
-                }
-                let Some(pattern) = pattern(policy, rule, subject) else { continue };
-                match merged.get_mut(&pattern) {
-                    None => {
-                        merged.insert(pattern, (rule.capabilities, rule.limits.clone()));
+        let policies = || policies.iter().filter(|policy| !policy.is_expired(now));
+        let good_until = policies().filter_map(|policy| policy.next_expiry(now)).min();
+        if policies().any(|policy| policy.unreadable) {
+            return Self { unreadable: true, ..Self::index(Merged::new(), now, good_until) };
+        }
+        let any_wildcards = policies().any(|policy| policy.allow_wildcards_in_templates);
+        let (mut merged, mut restrictions) = (Merged::new(), Vec::new());
+        for policy in policies() {
+            for rule in policy.rules.iter().filter(|rule| !rule.is_expired(now)) {
+                for (pattern, effect) in templated::patterns(policy, rule, subject, any_wildcards) {
+                    match effect {
+                        Effect::Full => merge(&mut merged, pattern, rule),
+                        Effect::RestrictOnly => restrictions.push((pattern, rule)),
                     }
-                    Some((capabilities, limits)) => merge(capabilities, limits, rule),
                 }
             }
         }
+        let restricted = (!restrictions.is_empty()).then(|| {
+            let mut merged = merged.clone();
+            restrictions.into_iter().for_each(|(pattern, rule)| merge(&mut merged, pattern, rule));
+            Box::new(Self::index(merged, now, good_until))
+        });
+        Self { restricted, ..Self::index(merged, now, good_until) }
+    }
 
-        if unreadable {
-            merged.clear();
-        }
-
+    fn index(merged: Merged, made: Timestamp, good_until: Option<Timestamp>) -> Self {
         let (tree, plus, entries) = (Tree::new(), Vec::new(), Vec::new());
-        let mut acl = Self { root: false, unreadable, tree, plus, entries, made: now, good_until };
+        let mut acl = Self { root: false, unreadable: false, tree, plus, entries, restricted: None, made, good_until };
         for (at, (pattern, (capabilities, limits))) in (0u32..).zip(merged) {
             match &pattern {
                 Pattern::Exact(path) => acl.tree.insert_exact(path, at),
                 Pattern::Prefix(path) => acl.tree.insert_prefix(path, at),
-                Pattern::Plus(path) => acl.plus.push(PlusRule::new(path, at)),
+                Pattern::Plus { text, masked } => acl.plus.push(PlusRule::new(text, masked, at)),
             }
             let limits = (!limits.is_empty()).then(|| Box::new(limits));
             acl.entries.push(Entry { pattern, capabilities, limits });
@@ -171,22 +181,14 @@ impl Acl {
     }
 }
 
-/// The pattern of `rule` for this caller, or `None` if the rule is to be skipped.
-fn pattern(policy: &Policy, rule: &Rule, subject: &Subject) -> Option<Pattern> {
-    if !rule.path.contains("{{") {
-        return Some(Pattern::of(&rule.path));
-    }
-    let forbidden: &[char] = match (policy.allow_wildcards_in_templates, policy.allow_slashes_in_templates) {
-        (false, false) => &['*', '+', '/'],
-        (false, true) => &['*', '+'],
-        (true, false) => &['/'],
-        (true, true) => &[],
-    };
-    let path = template::resolve(&rule.path, subject, forbidden)?;
-    (!path.contains("+*")).then(|| Pattern::of(&path))
-}
+/// Rules merged by pattern.
+type Merged = BTreeMap<Pattern, (Capabilities, Limits)>;
 
-fn merge(capabilities: &mut Capabilities, limits: &mut Limits, rule: &Rule) {
+fn merge(merged: &mut Merged, pattern: Pattern, rule: &Rule) {
+    let Some((capabilities, limits)) = merged.get_mut(&pattern) else {
+        merged.insert(pattern, (rule.capabilities, rule.limits.clone()));
+        return;
+    };
     if capabilities.contains(Capabilities::DENY) {
         return;
     }

@@ -15,12 +15,21 @@ pub(super) struct Rank<'a> {
     length: usize,
     /// The last resort, so that the order is total.
     text: &'a str,
+    /// Of two patterns with the same text, the one with literal template values decides: it denies or restricts.
+    has_literals: bool,
 }
 
 impl<'a> Rank<'a> {
     /// The rank of a prefix rule.
     pub(super) fn of_prefix(text: &'a str) -> Self {
-        Self { first_wildcard: text.len(), whole: false, plus_segments: Reverse(0), length: text.len(), text }
+        Self {
+            first_wildcard: text.len(),
+            whole: false,
+            plus_segments: Reverse(0),
+            length: text.len(),
+            text,
+            has_literals: false,
+        }
     }
 }
 
@@ -29,6 +38,9 @@ impl<'a> Rank<'a> {
 pub(super) struct PlusRule {
     /// The pattern without a `*` at its end.
     text: Box<str>,
+    /// The positions of the segments that are a literal `+`. Almost always empty.
+    literal_segments: Box<[usize]>,
+    has_literals: bool,
     whole: bool,
     first_wildcard: usize,
     plus_segments: usize,
@@ -36,14 +48,21 @@ pub(super) struct PlusRule {
 }
 
 impl PlusRule {
-    /// Compiles `pattern` for the entry it leads to.
-    pub(super) fn new(pattern: &str, entry: u32) -> Self {
-        let text = pattern.strip_suffix('*').unwrap_or(pattern);
+    /// Compiles `pattern` for the entry it leads to. Only the wildcards that are also in `masked` count.
+    pub(super) fn new(pattern: &str, masked: &str, entry: u32) -> Self {
+        let mask = masked.strip_suffix('*').unwrap_or(masked);
+        let text = pattern.get(..mask.len()).unwrap_or(pattern);
+        let segments = text.split('/').zip(mask.split('/')).enumerate();
         Self {
             whole: text.len() == pattern.len(),
             // WHY: of a literal `+` inside a word, too, if that comes first: OpenBao looks for the character
-            first_wildcard: pattern.find('+').unwrap_or(pattern.len()),
-            plus_segments: text.split('/').filter(|segment| *segment == "+").count(),
+            first_wildcard: masked.find('+').unwrap_or(masked.len()),
+            plus_segments: mask.split('/').filter(|segment| *segment == "+").count(),
+            literal_segments: segments
+                .filter(|(_, (text, mask))| *text == "+" && text != mask)
+                .map(|(at, _)| at)
+                .collect(),
+            has_literals: pattern != masked,
             text: text.into(),
             entry,
         }
@@ -60,7 +79,13 @@ impl PlusRule {
             plus_segments: Reverse(self.plus_segments),
             length: self.text.len(),
             text: &self.text,
+            has_literals: self.has_literals,
         }
+    }
+
+    /// The segments, each with whether it is a wildcard.
+    fn parts(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.text.split('/').enumerate().map(|(at, part)| (part, part == "+" && !self.literal_segments.contains(&at)))
     }
 
     /// Whether `path` matches: segment by segment, `+` for any one segment (an empty one, too). With a `*` at the end the
@@ -71,11 +96,11 @@ impl PlusRule {
             return false;
         }
         let mut segments = path.split('/');
-        let mut parts = self.text.split('/').peekable();
-        while let Some(part) = parts.next() {
+        let mut parts = self.parts().peekable();
+        while let Some((part, is_wildcard)) = parts.next() {
             let Some(segment) = segments.next() else { return false };
             let last = parts.peek().is_none();
-            if part != "+" && part != segment && (self.whole || !last || !segment.starts_with(part)) {
+            if !is_wildcard && part != segment && (self.whole || !last || !segment.starts_with(part)) {
                 return false;
             }
         }
@@ -84,11 +109,11 @@ impl PlusRule {
 
     /// Whether some path below `folder` (which ends in `/`) can match.
     pub(super) fn reaches_below(&self, folder: &str) -> bool {
-        let mut parts = self.text.split('/').peekable();
+        let mut parts = self.parts().peekable();
         for segment in folder.trim_end_matches('/').split('/') {
-            let Some(part) = parts.next() else { return false };
+            let Some((part, is_wildcard)) = parts.next() else { return false };
             let last = parts.peek().is_none();
-            if part == "+" || part == segment {
+            if is_wildcard || part == segment {
                 continue;
             }
             return last && !self.whole && segment.starts_with(part);

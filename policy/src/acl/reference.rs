@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use proptest::prelude::*;
 
 use super::*;
+use crate::template::Entity;
 
 /// Whether `pattern` matches `path`, character by character and segment by segment.
 fn matches(pattern: &str, path: &str) -> bool {
@@ -71,10 +72,44 @@ proptest! {
         let patterns: Vec<String> = patterns.into_iter().collect();
         let text: String = patterns.iter().map(|p| format!("path \"{p}\" {{ capabilities = [\"read\"] }}\n")).collect();
         let acl = Acl::new(&[Arc::new(crate::parse(&text).unwrap())], Timestamp(0), &Subject::default());
-        let found = acl.entry(path, operation).map(|entry| match &entry.pattern {
-            Pattern::Exact(path) | Pattern::Plus(path) => path.clone(),
-            Pattern::Prefix(path) => format!("{path}*"),
-        });
+        let found = acl.entry(path, operation).map(|entry| entry.pattern.text());
         prop_assert_eq!(found.as_ref(), chosen(&patterns, path, operation));
     }
+
+    /// A rejected value is literal text in a rule that denies or restricts, and grants nothing.
+    #[test]
+    fn rejected_template_values_only_take_away(
+        rules in prop::collection::vec((templated_pattern(), prop::sample::select(&["read", "list", "deny"][..])), 0..8),
+        value in "[a+*/]{0,2}[+*/]a?",
+        path in "[abT](/[abT]){0,3}",
+    ) {
+        let text: String = rules
+            .iter()
+            .map(|(p, word)| format!("path \"x/{}\" {{ capabilities = [\"{word}\"] }}\n", p.replace('T', "{{identity.entity.name}}")))
+            .collect();
+        let subject = Subject { entity: Some(Entity { name: value.clone(), ..Entity::default() }), groups: Vec::new() };
+        let acl = Acl::new(&[Arc::new(crate::parse(&text).unwrap())], Timestamp(0), &subject);
+        let ask = Ask { operation: Operation::Read, path: &format!("x/{}", path.replace('T', &value)), parameters: None, wrap_ttl: None };
+
+        // The reference spells the value's wildcards as letters.
+        let spelled = |text: &str| format!("x/{}", text.replace('T', &value.replace('+', "P").replace('*', "S")));
+        let words = |counts: &dyn Fn(&str, &str) -> bool| -> Vec<&str> {
+            let rules: Vec<_> = rules.iter().filter(|(p, word)| counts(p, word)).collect();
+            let patterns: Vec<_> = rules.iter().map(|(p, _)| spelled(p)).collect();
+            let best = chosen(&patterns, &spelled(&path), Operation::Read);
+            rules.iter().zip(&patterns).filter(|(_, p)| Some(*p) == best).map(|((_, word), _)| *word).collect()
+        };
+        let tables = [words(&|p, word| word == "deny" || !p.contains('T')), words(&|_, _| true)];
+        let denied = tables.iter().any(|words| words.contains(&"deny"));
+        let verdict = acl.decide(&ask);
+        prop_assert_eq!(verdict.denied, denied);
+        prop_assert_eq!(verdict.allowed, !denied && tables.iter().all(|words| words.contains(&"read")));
+    }
+}
+
+/// A pattern in which `T` stands for a template. It has at most one `+`, so that no rank depends on the spelling of a value.
+fn templated_pattern() -> impl Strategy<Value = String> {
+    (prop::collection::vec("[abT+]", 1..4), prop::sample::select(&["", "/*"][..]))
+        .prop_map(|(parts, end)| format!("{}{end}", parts.join("/")))
+        .prop_filter("more than one `+`", |p| p.matches('+').count() <= 1)
 }

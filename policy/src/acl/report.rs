@@ -20,7 +20,11 @@ pub struct Deciding {
 impl Acl {
     /// The rule that decides about `operation` on `path`. `None` if there is none; root has no rules, either.
     pub fn deciding(&self, operation: Operation, path: &str) -> Option<Deciding> {
-        let entry = self.entry(path.trim_start_matches('/'), operation)?;
+        let path = path.trim_start_matches('/');
+        let mut entry = self.entry(path, operation)?;
+        if entry.capabilities.allows(operation) {
+            entry = self.restriction(path, operation).unwrap_or(entry);
+        }
         Some(Deciding { path: entry.pattern.text(), grants: entry.capabilities.allows(operation) })
     }
 
@@ -28,9 +32,10 @@ impl Acl {
     /// this very path says `deny`, or has conditions that do not hold.
     pub fn missing(&self, ask: &Ask<'_>) -> Option<String> {
         let path = ask.path.trim_start_matches('/');
-        let own = self.entry(path, ask.operation).filter(|entry| entry.pattern == Pattern::Exact(path.to_owned()));
+        let entries = self.entry(path, ask.operation).into_iter().chain(self.restriction(path, ask.operation));
+        let mut own = entries.filter(|entry| entry.pattern == Pattern::Exact(path.to_owned()));
         let stays = |entry: &Entry| entry.capabilities.contains(Capabilities::DENY) || entry.limits.is_some();
-        if self.unreadable || own.is_some_and(stays) || self.decide(ask).allowed {
+        if self.unreadable || own.any(stays) || self.decide(ask).allowed {
             return None;
         }
         let sudo = if needs_sudo(path) { ", \"sudo\"" } else { "" };
@@ -49,8 +54,15 @@ impl Acl {
         if self.root {
             return vec!["root"];
         }
-        self.entry(path.trim_start_matches('/'), Operation::List)
-            .map_or_else(|| vec!["deny"], |entry| entry.capabilities.words())
+        let path = path.trim_start_matches('/');
+        let Some(entry) = self.entry(path, Operation::List) else { return vec!["deny"] };
+        let restriction = self.restriction(path, Operation::List).unwrap_or(entry);
+        entry.capabilities.intersection(restriction.capabilities).words()
+    }
+
+    /// The deciding rule once the rules that only restrict are counted; `None` if there are no such rules.
+    fn restriction(&self, path: &str, operation: Operation) -> Option<&Entry> {
+        self.restricted.as_ref()?.entry(path, operation)
     }
 
     /// Whether anything is granted somewhere under the mount at `mount` (with its trailing slash): on the mount itself, with
@@ -61,7 +73,7 @@ impl Acl {
         }
         let below = |entry: &&Entry| match &entry.pattern {
             Pattern::Exact(path) | Pattern::Prefix(path) => path.starts_with(mount),
-            Pattern::Plus(_) => false,
+            Pattern::Plus { .. } => false,
         };
         self.entries.iter().filter(below).any(grants)
             || self
@@ -83,7 +95,7 @@ impl Acl {
             match &entry.pattern {
                 Pattern::Exact(path) => exact.insert(path.clone(), describe(entry)),
                 Pattern::Prefix(path) => prefixes.insert(path.clone(), describe(entry)),
-                Pattern::Plus(_) => None,
+                Pattern::Plus { .. } => None,
             };
         }
         out.insert("exact_paths".to_owned(), exact.into());

@@ -568,3 +568,81 @@ fn the_rule_that_decides_and_the_line_that_is_missing() {
     }
     assert_eq!(Acl::root().deciding(Operation::Read, "k/a"), None);
 }
+
+fn named(name: &str) -> Subject {
+    Subject { entity: Some(Entity { name: name.into(), ..Entity::default() }), groups: Vec::new() }
+}
+
+/// A policy in which `NAME` stands for the template of the entity's name.
+fn templated(text: &str) -> Policy {
+    parse(&text.replace("NAME", "{{identity.entity.name}}")).unwrap()
+}
+
+#[test]
+fn a_templated_deny_wins_over_the_rule_it_was_written_against() {
+    for (allow, deny, name, denied, still_allowed) in [
+        ("k/*", "k/NAME", "*", "k/*", "k/a"),
+        ("k/*", "k/NAME*", "a+", "k/a+b", "k/ab"),
+        ("k/*", "k/NAME/+", "+", "k/+/a", "k/a/a"),
+        ("k/+/*", "k/+/NAME", "a*", "k/x/a*", "k/x/ab"),
+        ("k/a+b/*", "k/NAME/+/x", "a+b", "k/a+b/c/x", "k/a+b/c/y"),
+        ("*", "NAME/x", "/a", "a/x", "a/y"),
+    ] {
+        let text =
+            format!(r#"path "{allow}" {{ capabilities = ["read"] }} path "{deny}" {{ capabilities = ["deny"] }}"#);
+        let acl = Acl::new(&[Arc::new(templated(&text))], Timestamp(0), &named(name));
+        assert!(acl.decide(&ask(Operation::Read, denied)).denied, "{deny} {name}");
+        assert!(allowed(&acl, Operation::Read, still_allowed), "{deny} {name}");
+    }
+    let same_text = r#"path "k/+/a+b" { capabilities = ["read"] } path "k/+/NAME" { capabilities = ["deny"] }"#;
+    let acl = Acl::new(&[Arc::new(templated(same_text))], Timestamp(0), &named("a+b"));
+    assert!(acl.decide(&ask(Operation::Read, "k/x/a+b")).denied);
+}
+
+#[test]
+fn a_deny_reaches_as_far_as_a_wildcard_value_that_another_policy_allows() {
+    let allow =
+        Policy { allow_wildcards_in_templates: true, ..templated(r#"path "k/NAME/*" { capabilities = ["read"] }"#) };
+    let deny = templated(r#"path "k/NAME/prod" { capabilities = ["deny"] }"#);
+    let acl = Acl::new(&[Arc::new(allow), Arc::new(deny)], Timestamp(0), &named("+"));
+    assert!(allowed(&acl, Operation::Read, "k/a/dev") && !allowed(&acl, Operation::Read, "k/a/prod"));
+}
+
+#[test]
+fn a_rule_with_a_rejected_value_keeps_its_restrictions() {
+    let policy = templated(
+        r#"path "k/*" { capabilities = ["read", "update", "list", "sudo"] }
+           path "k/NAME/*" { capabilities = ["update", "list", "delete"] denied_parameters = { admin = [] } pagination_limit = 5 }
+           path "k/NAME/shut/*" { capabilities = ["deny"] }
+           path "k/NAME/shut/open" { capabilities = ["read"] }"#,
+    );
+    let acl = Acl::new(&[Arc::new(policy)], Timestamp(0), &named("a/b"));
+    assert_eq!(acl.capabilities("k/a/b/x"), ["list", "update"]);
+    assert!(allowed_with(&acl, Operation::Update, "k/a/b/x", &json!({ "user": 1 })));
+    assert!(!allowed_with(&acl, Operation::Update, "k/a/b/x", &json!({ "admin": 1 })));
+    let listing = acl.decide(&ask(Operation::List, "k/a/b/"));
+    assert_eq!((listing.allowed, listing.sudo, listing.pagination_limit), (true, false, Some(5)));
+    assert_eq!(acl.deciding(Operation::Read, "k/a/b/x"), Some(Deciding { path: "k/a/b/*".into(), grants: false }));
+    assert!(acl.decide(&ask(Operation::Read, "k/a/b/shut/open")).denied, "it makes no exception to a deny");
+}
+
+#[test]
+fn skipped_rules_name_their_cause() {
+    let strict =
+        templated(r#"path "k/NAME/*" { capabilities = ["list"] } path "k/NAME/x" { capabilities = ["deny"] }"#);
+    let lenient = Policy { allow_slashes_in_templates: true, allow_wildcards_in_templates: true, ..strict.clone() };
+    for (policy, name, path, expected) in [
+        (&strict, "a", "k/a/x", &[][..]),
+        (&strict, "a/b", "k/a/b/x", &[SkipCause::Slash]),
+        (&strict, "a/b", "k/c/x", &[]),
+        (&strict, "+", "k/c/x", &[SkipCause::Wildcard]),
+        (&strict, "", "k/c/x", &[SkipCause::NoValue, SkipCause::NoValue]),
+        (&strict, "", "other/x", &[]),
+        (&lenient, "a/+", "k/a/b/x", &[]),
+        (&lenient, "+*", "k/+*/x", &[SkipCause::InvalidPattern]),
+    ] {
+        let skipped = policy.skipped_rules(&named(name), Timestamp(0), Operation::List, path);
+        assert_eq!(skipped.iter().map(|rule| rule.cause).collect::<Vec<_>>(), expected, "{name} {path}");
+        assert!(skipped.iter().all(|rule| rule.template == "identity.entity.name"));
+    }
+}
