@@ -213,7 +213,11 @@ fn renew<T: TokenRole>(
 
 /// A role has no alias of its own: each of its callers has one.
 fn holder<T: TokenRole>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
-    Ok(find::<T>(worker, mount, name)?.map(|role| Holder { alias: String::new(), settings: role.token().clone() }))
+    Ok(find::<T>(worker, mount, name)?.map(|role| Holder {
+        alias: String::new(),
+        metadata: [].into(),
+        settings: role.token().clone(),
+    }))
 }
 
 fn list<T: Entry>(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {

@@ -100,6 +100,8 @@ pub struct Who {
     pub settings: Settings,
     /// What an outside issuer says about the caller, if the method trusts one.
     pub asserted: Option<Asserted>,
+    /// Whether the alias gets `metadata`, too. For methods without an outside issuer.
+    pub metadata_on_alias: bool,
 }
 
 /// What a token of a log-in method may be by now, where it is renewed.
@@ -121,6 +123,8 @@ pub struct Holders {
 pub struct Holder {
     /// The name that stands for it within the mount, as in [`Who`].
     pub alias: String,
+    /// The metadata that all of its tokens have.
+    pub metadata: BTreeMap<String, String>,
     /// What its tokens may be.
     pub settings: Settings,
 }

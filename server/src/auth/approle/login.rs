@@ -146,5 +146,12 @@ fn who(mount: &Mount, role: Role, secret: Option<SecretId>) -> Who {
     if let Some(secret) = secret.filter(|secret| !secret.token_bound_cidrs.is_empty()) {
         settings.bound_cidrs = secret.token_bound_cidrs;
     }
-    Who { alias: role_id, display_name: mount.display_name(), metadata, settings, asserted: None }
+    Who {
+        alias: role_id,
+        display_name: mount.display_name(),
+        metadata,
+        settings,
+        asserted: None,
+        metadata_on_alias: true,
+    }
 }

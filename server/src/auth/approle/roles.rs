@@ -42,7 +42,11 @@ pub(super) fn find(context: &Context<'_>, name: &str) -> Result<Option<Role>, Re
 /// The role of this name, for who asks what its tokens may do.
 pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
     let role = rows::role(&mut Seen::by(worker)?, mount.id, &name.to_ascii_lowercase())?;
-    Ok(role.map(|role| Holder { alias: role.role_id, settings: role.token }))
+    Ok(role.map(|role| Holder {
+        alias: role.role_id,
+        metadata: [("role_name".to_owned(), role.name)].into(),
+        settings: role.token,
+    }))
 }
 
 pub(super) fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {

@@ -46,6 +46,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         metadata,
         settings: role.token.clone(),
         asserted: Some(Asserted { metadata: of_alias, groups: Vec::new() }),
+        metadata_on_alias: false,
     };
     Ok(Claim::new(move |draft| role.confirm(draft).map(|()| who.clone())))
 }

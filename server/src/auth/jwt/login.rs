@@ -83,6 +83,7 @@ pub(super) fn admit<'a>(
         metadata: asserted.metadata.clone(),
         settings: role.token.clone(),
         asserted: Some(asserted),
+        metadata_on_alias: false,
     };
     Ok(Claim::new(move |draft| {
         config.confirm(draft)?;

@@ -55,7 +55,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     ]);
     let asserted = Some(Asserted { metadata: metadata.clone(), groups: Vec::new() });
     metadata.insert("role".to_owned(), name);
-    let who = Who { alias, display_name, metadata, settings: role.token.clone(), asserted };
+    let who = Who { alias, display_name, metadata, settings: role.token.clone(), asserted, metadata_on_alias: false };
     Ok(Claim::new(move |draft| {
         config.confirm(draft)?;
         role.confirm(draft)?;

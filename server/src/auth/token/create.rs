@@ -98,7 +98,7 @@ pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answ
         (_, 1..) => return Err(Refusal::malformed("restricted use token cannot generate child tokens")),
     }
     let kind = call.check(role.kind(&call.kind), sudo, line)?;
-    if !call.entity_alias.is_empty() && !role.allows_alias(&call.entity_alias) {
+    if !call.entity_alias.is_empty() && !role.allows_alias(&call.entity_alias.to_ascii_lowercase()) {
         return Err(Refusal::malformed("invalid 'entity_alias' value"));
     }
     let policies = call.policies(&role, &parent.policies, sudo).map_err(Refusal::Malformed)?;
@@ -184,7 +184,7 @@ impl Call {
         Ok(Self {
             chosen: Some(Secret::new(text("id")?)).filter(|id| !id.expose().is_empty()),
             display_name: text("display_name")?,
-            entity_alias: text("entity_alias")?.to_ascii_lowercase(),
+            entity_alias: text("entity_alias")?,
             explicit_max_ttl: text("explicit_max_ttl")?,
             kind: text("type")?,
             lease: text("lease")?,

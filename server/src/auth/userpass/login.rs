@@ -98,5 +98,6 @@ fn who(mount: &Mount, name: &str, settings: Settings) -> Who {
         metadata: BTreeMap::from([("username".to_owned(), name.to_owned())]),
         settings,
         asserted: None,
+        metadata_on_alias: false,
     }
 }

@@ -41,7 +41,11 @@ pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refus
 /// The user of this name, for who asks what they may do.
 pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
     let alias = name.to_ascii_lowercase();
-    Ok(user::find(worker, mount.id, &alias)?.map(|user| Holder { alias, settings: user.token }))
+    Ok(user::find(worker, mount.id, &alias)?.map(|user| Holder {
+        metadata: [("username".to_owned(), alias.clone())].into(),
+        alias,
+        settings: user.token,
+    }))
 }
 
 pub(super) fn list(context: &Context<'_>) -> Result<Answer, Refusal> {

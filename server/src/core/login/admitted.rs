@@ -9,8 +9,7 @@ use keyward_state::Draft;
 use super::{Who, causes};
 use crate::core::context::Context;
 use crate::core::refusal::Refusal;
-use crate::core::subjects::admit::admit;
-use crate::core::subjects::identity::Identity;
+use crate::core::subjects::admit::{admit, set_alias_metadata};
 
 /// The entity of a caller who may log in.
 #[derive(Debug)]
@@ -35,8 +34,8 @@ pub(super) fn identify(
     if let Some(kept) = kept.filter(|kept| draft.stands(Table::Subjects, kept.generation)) {
         return Ok(kept);
     }
-    let (entity, identity) = find(context, draft, who)?;
-    let admitted = Arc::new(Admitted { entity, policies: identity.policies, generation });
+    let (entity, policies) = find(context, draft, who)?;
+    let admitted = Arc::new(Admitted { entity, policies, generation });
     if draft.stands(Table::Subjects, generation) {
         copies.put(key, Arc::clone(&admitted), of_copies);
     }
@@ -45,14 +44,21 @@ pub(super) fn identify(
 
 /// A keyed hash of all that [`find`] depends on beside the subjects.
 fn key(draft: &Draft<'_>, mount: Id, who: &Who) -> Result<[u8; 32], Refusal> {
-    let text = postcard::to_extend(&("admitted", mount, &who.alias, &who.asserted), Vec::with_capacity(512));
+    let metadata = who.metadata_on_alias.then_some(&who.metadata);
+    let text = postcard::to_extend(&("admitted", mount, &who.alias, &who.asserted, metadata), Vec::with_capacity(512));
     Ok(draft.keyring().accessor_hash(&text.map_err(|error| Refusal::internal(error.to_string()))?))
 }
 
-fn find(context: &Context<'_>, draft: &mut Draft<'_>, who: &Who) -> Result<(Id, Identity), Refusal> {
+/// The entity and the names of its policies.
+fn find(context: &Context<'_>, draft: &mut Draft<'_>, who: &Who) -> Result<(Id, Vec<String>), Refusal> {
     let mount = context.mount()?;
     let admitted = admit(draft, mount, &who.alias);
-    let Some(asserted) = &who.asserted else { return admitted };
+    let Some(asserted) = &who.asserted else {
+        if who.metadata_on_alias && admitted.is_ok() {
+            set_alias_metadata(draft, mount, &who.alias, &who.metadata)?;
+        }
+        return admitted.map(|(id, identity)| (id, identity.policies));
+    };
     let is_disabled = matches!(admitted, Err(Refusal::Forbidden(_)));
     let updated = admitted.and_then(|(id, identity)| Ok((id, asserted.apply(draft, mount, &who.alias, id, identity)?)));
     if let Err(Refusal::Forbidden(text) | Refusal::Malformed(text)) = &updated {
@@ -61,6 +67,6 @@ fn find(context: &Context<'_>, draft: &mut Draft<'_>, who: &Who) -> Result<(Id, 
     }
     match updated {
         Err(Refusal::Forbidden(_)) => Err(Refusal::Forbidden("permission denied".into())),
-        other => other,
+        other => other.map(|(id, identity)| (id, identity.policies)),
     }
 }

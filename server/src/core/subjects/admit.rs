@@ -1,5 +1,7 @@
 //! Whom a log-in stands for.
 
+use std::collections::BTreeMap;
+
 use keyward_model::Id;
 use keyward_state::Draft;
 
@@ -28,6 +30,24 @@ pub fn admit(draft: &mut Draft<'_>, mount: &Mount, name: &str) -> Result<(Id, Id
     };
     let identity = Identity::of(draft, id)?;
     if identity.open { Ok((id, identity)) } else { Err(Refusal::Forbidden("permission denied".into())) }
+}
+
+/// Replaces the metadata of the alias `name` at `mount`. Writes nothing if it is the same.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn set_alias_metadata(
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    name: &str,
+    metadata: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let Some(alias) = rows::alias_at(draft, &Place::at(mount, name))?.filter(|alias| alias.metadata != *metadata)
+    else {
+        return Ok(());
+    };
+    let alias = Alias { metadata: metadata.clone(), updated: draft.now(), ..alias };
+    change::put_alias(draft, &alias)
 }
 
 /// A name for an entity that nobody named.

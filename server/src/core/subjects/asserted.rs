@@ -6,9 +6,10 @@ use keyward_model::{Id, Table};
 use keyward_state::Draft;
 use serde::Serialize;
 
+use super::admit::set_alias_metadata;
 use super::identity::Identity;
-use super::records::{Alias, Place};
-use super::{change, rows};
+use super::records::Alias;
+use super::{change, rows, rules};
 use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
 
@@ -47,9 +48,9 @@ impl Asserted {
             ),
         )?;
         let mut changed = known.metadata != self.metadata;
-        if changed && let Some(alias) = rows::alias_at(draft, &Place::at(mount, name))? {
-            let alias = Alias { metadata: self.metadata.clone(), updated: draft.now(), ..alias };
-            change::put_alias(draft, &alias)?;
+        if changed {
+            rules::metadata(&self.metadata)?;
+            set_alias_metadata(draft, mount, name, &self.metadata)?;
         }
         if !self.groups.is_empty() || !identity.subject.groups.is_empty() {
             changed |= self.set_groups(draft, mount.id, entity)?;

@@ -55,7 +55,7 @@ pub fn remove_entity(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
 pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     rules::name(&alias.place.name)?;
     rules::metadata(&alias.custom_metadata)?;
-    rules::metadata(&alias.metadata)?;
+    // `alias.metadata` is not checked: it may be that of a secret id, which has no such limits.
     let others = rows::aliases_of(draft, alias.entity)?;
     if others.iter().any(|other| other.id != alias.id && other.place.mount == alias.place.mount) {
         return Err(Refusal::malformed("Alias already exists for requested entity and mount accessor"));

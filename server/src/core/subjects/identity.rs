@@ -10,6 +10,7 @@ use keyward_wire::answer::Answer;
 use super::above;
 use super::rows::{self, Rows, Seen};
 use crate::core::app::Worker;
+use crate::core::mounts::MountTable;
 use crate::core::refusal::Refusal;
 use crate::core::token::{Session, Token};
 
@@ -58,6 +59,20 @@ impl Identity {
         let subject = Subject { entity: Some(entity), groups };
         Ok(Self { open, policies: policies.into_iter().collect(), subject })
     }
+
+    /// Lets templates see the metadata of the login that made `token`. A later login under the same name, such as a job of
+    /// another branch, must not change what this token can read.
+    pub fn use_login_metadata(&mut self, mounts: &MountTable, token: &Token) {
+        let Some(mount) = token.login.as_ref().and_then(|login| mounts.iter().find(|at| at.id == login.mount)) else {
+            return;
+        };
+        let mut aliases = self.subject.entity.iter_mut().flat_map(|entity| &mut entity.aliases);
+        let alias = aliases.find(|alias| alias.mount_accessor == mount.accessor);
+        // An AppRole alias from an earlier release has no metadata until the next login, but a `deny` must hold at once.
+        if let Some(alias) = alias.filter(|alias| !alias.metadata.is_empty() || mount.kind == "approle") {
+            alias.metadata = token.meta.clone().unwrap_or_default();
+        }
+    }
 }
 
 impl Worker {
@@ -83,14 +98,7 @@ impl Worker {
             if let Some(owner) = owner.filter(|owner| *owner != entity) {
                 found.open = self.identity_of(owner)?.open;
             }
-            // Templates see the metadata of this token's log-in. A later log-in under the same name, such as a job of
-            // another branch, must not change what this token can read.
-            let aliases = found.subject.entity.iter_mut().flat_map(|entity| &mut entity.aliases);
-            for alias in aliases.filter(|alias| !alias.metadata.is_empty()) {
-                if self.tables()?.mounts.iter().any(|at| at.id == login.mount && at.accessor == alias.mount_accessor) {
-                    alias.metadata = session.token.meta.clone().unwrap_or_default();
-                }
-            }
+            found.use_login_metadata(&self.tables()?.mounts, &session.token);
         }
         let identity = match known {
             Some(known) if *known.1 == found => Arc::clone(&known.1),

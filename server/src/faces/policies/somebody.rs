@@ -47,7 +47,7 @@ pub(super) fn logged_in(worker: &Worker, mount: &Mount, holder: Holder) -> Resul
     let entity = rows::entity_at(&mut seen, mount.id, &holder.alias)?;
     let policies = sanitize_policies(&holder.settings.policies, !holder.settings.no_default_policy);
     let login = Some(Origin { mount: mount.id, alias: holder.alias });
-    Ok(session(Token { entity, login, ..token(worker, policies) }))
+    Ok(session(Token { entity, login, meta: Some(holder.metadata), ..token(worker, policies) }))
 }
 
 fn token(worker: &Worker, policies: Vec<String>) -> Token {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use keyward_model::{Id, Table, Timestamp};
-use keyward_policy::{Acl, Ask};
+use keyward_policy::{Acl, Ask, Subject};
 use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_wire::answer::Answer;
@@ -45,6 +45,9 @@ struct Line {
 /// By what somebody may: the ACL policy, and the pattern of its rule, which `root` does not have.
 type By = Option<(String, Option<String>)>;
 
+/// The names of a token's policies and, where they matter, its entity and the mount and metadata of its login.
+type DecisionKey = (Vec<String>, Option<Id>, Option<(Id, BTreeMap<String, String>)>);
+
 /// The search for one answer.
 struct Search<'a> {
     context: &'a Context<'a>,
@@ -53,8 +56,8 @@ struct Search<'a> {
     after: Option<String>,
     /// The lines of this page and the first one of the next, in order.
     lines: BTreeMap<String, Line>,
-    /// Decisions by the names of policies and, where that matters, the entity.
-    decided: HashMap<(Vec<String>, Option<Id>), By>,
+    /// Decisions that are already made.
+    decided: HashMap<DecisionKey, By>,
     /// What entities give to their tokens.
     identities: HashMap<Id, Arc<Identity>>,
     /// Policies that somebody has.
@@ -118,7 +121,7 @@ impl Search<'_> {
                 }
                 let Some(holder) = (holders.find)(worker, mount, &name)? else { continue };
                 let mut token = somebody::logged_in(worker, mount, holder)?.token.clone();
-                token.meta = Some(BTreeMap::from([("username".to_owned(), name)]));
+                token.meta.get_or_insert_default().insert("username".to_owned(), name);
                 self.add(&token, 0, worker.app.barrier.judged_at()).await?;
             }
         }
@@ -164,8 +167,10 @@ impl Search<'_> {
         }
         let tables = self.context.worker.tables()?;
         let is_templated = |name: &String| tables.policies.get(name).is_some_and(|policy| policy.is_templated());
-        let of_entity = token.entity.filter(|_| tables.guarded || names.iter().any(is_templated));
-        let key = (names, of_entity);
+        let has_templates = names.iter().any(is_templated);
+        let of_entity = token.entity.filter(|_| tables.guarded || has_templates);
+        let login = token.login.as_ref().filter(|_| has_templates);
+        let key = (names, of_entity, login.map(|login| (login.mount, token.meta.clone().unwrap_or_default())));
         let by = match self.decided.get(&key) {
             Some(by) => by.clone(),
             None => {
@@ -196,7 +201,10 @@ impl Search<'_> {
         now: Timestamp,
     ) -> Result<By, Refusal> {
         let (worker, tables) = (self.context.worker, self.context.worker.tables()?);
-        let subject = identity.map(|identity| identity.subject.clone()).unwrap_or_default();
+        let subject = identity.cloned().map_or_else(Subject::default, |mut identity| {
+            identity.use_login_metadata(&tables.mounts, token);
+            identity.subject
+        });
         let compile = |names: &[&str]| policies::compile(&tables.policies, names, &subject, now);
         let (operation, path) = (self.question.acl.0, &*self.question.acl.1);
         let ask = Ask { operation, path, parameters: Some(&self.question), wrap_ttl: None };
