@@ -74,6 +74,7 @@ fn lines(answer: &Value) -> Vec<String> {
     }
     let is_forbidden = list(&answer["determining"]).any(|rule| rule["effect"] == "forbid");
     lines.extend(acl(&answer["acl"], is_allowed, is_forbidden));
+    lines.extend(skipped(&answer["acl"]));
     for rule in list(&answer["near_misses"]) {
         let wants: Vec<_> = list(&rule["wants"]).filter_map(Value::as_str).map(printable).collect();
         let wants = if wants.is_empty() { "other circumstances".to_owned() } else { wants.join(" and ") };
@@ -117,6 +118,9 @@ fn acl(acl: &Value, is_allowed: bool, is_forbidden: bool) -> Option<String> {
         let capability = printable(acl["capability"].as_str().unwrap_or_default());
         return Some(format!("no ACL policy permits it: `{capability}` is not given by {}", rules.join(", ")));
     }
+    if without.iter().any(|policy| policy["skipped"].is_array()) {
+        return Some(format!("no ACL policy permits it: no rule applies to {path}"));
+    }
     let names: Vec<_> = without.iter().map(|policy| name(policy)).collect();
     Some(match names.as_slice() {
         [] => format!("no ACL policy permits it: there is none, and it would have to name {path}"),
@@ -124,6 +128,21 @@ fn acl(acl: &Value, is_allowed: bool, is_forbidden: bool) -> Option<String> {
         [first @ .., last] => {
             format!("no ACL policy permits it: {} and {last} have no rule for {path}", first.join(", "))
         }
+    })
+}
+
+/// One line for each templated rule that was skipped.
+fn skipped(acl: &Value) -> impl Iterator<Item = String> {
+    let text = |value: &Value| printable(value.as_str().unwrap_or_default());
+    list(&acl["policies"]).flat_map(move |policy| {
+        list(&policy["skipped"]).map(move |rule| {
+            format!(
+                "skipped: the rule of `{}` for {}: {}",
+                text(&policy["name"]),
+                text(&rule["rule"]),
+                text(&rule["reason"])
+            )
+        })
     })
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keyward_cedar::{Action, NearMiss};
 use keyward_model::secret_uri::{Form, SecretUri};
-use keyward_policy::{Ask, Operation};
+use keyward_policy::{Ask, Operation, SkipCause, SkippedRule};
 use keyward_wire::answer::Answer;
 use serde_json::{Map, Value, json};
 
@@ -20,6 +20,8 @@ use crate::faces::input::{self, Members, invalid};
 
 /// What somebody is told who may know neither the rules nor the secret's metadata.
 const COARSE: &str = "the reason is told to who may read the secret's metadata, or the rules";
+/// Most skipped rules that are reported for one ACL policy.
+const SKIPPED_MAX: usize = 20;
 
 /// `POST /v1/policies/explain`.
 pub(super) fn explain(context: &Context<'_>) -> Result<Answer, Refusal> {
@@ -147,10 +149,29 @@ fn acl(context: &Context<'_>, somebody: &Session, operation: Operation, path: &s
             Some(rule) if rule.grants => "conditions",
             _ => "none",
         };
-        json!({ "name": name, "rule": rule.map(|rule| rule.path), "effect": effect })
+        let mut shown = json!({ "name": name, "rule": rule.map(|rule| rule.path), "effect": effect });
+        let skipped = tables.policies.get(name).map(|policy| policy.skipped_rules(&subject, now, operation, path));
+        if let Some(skipped) = skipped.filter(|skipped| !skipped.is_empty()) {
+            shown["skipped"] = skipped.iter().take(SKIPPED_MAX).map(skipped_rule).collect();
+        }
+        shown
     };
     let policies: Vec<Value> = names.into_iter().map(of).collect();
     Ok(json!({ "path": path, "capability": operation.capability(), "policies": policies }))
+}
+
+/// A skipped templated rule. The value is left out, because the caller may have no right to read the entity.
+fn skipped_rule(rule: &SkippedRule<'_>) -> Value {
+    let (cause, reason) = match rule.cause {
+        SkipCause::NoValue => ("no_value", "has no value for this caller"),
+        SkipCause::Slash => ("slash", "contains `/`, and the policy does not set allow_slashes_in_identity_templates"),
+        SkipCause::Wildcard => {
+            ("wildcard", "contains `*` or `+`, and the policy does not set allow_wildcards_in_identity_templates")
+        }
+        SkipCause::InvalidPattern => ("invalid_pattern", "puts `+*` into the path, which is not a valid pattern"),
+    };
+    let template = format!("{{{{{}}}}}", rule.template);
+    json!({ "rule": rule.path, "template": template, "cause": cause, "reason": format!("{template} {reason}") })
 }
 
 /// The line of an ACL policy with which it would be permitted.
