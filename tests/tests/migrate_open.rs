@@ -140,6 +140,49 @@ fn a_new_server_takes_the_place_of_a_vault_and_its_clients_go_on() {
 }
 
 #[test]
+fn templated_policies_decide_as_they_did_in_vault() {
+    let Some(vault) = Vault::raft() else { return };
+    let mut theirs = vault.client();
+    kv2(&mut theirs, "secret");
+    theirs.post("sys/auth/approle", &json!({ "type": "approle" })).expect(204);
+    let accessor = theirs.get("sys/auth").json()["data"]["approle/"]["accessor"].take();
+    let project = format!("{{{{identity.entity.aliases.{}.metadata.project}}}}", accessor.as_str().unwrap());
+    let text = format!(
+        "path \"secret/data/{project}/*\" {{ capabilities = [\"read\"] }}\n\
+         path \"secret/data/{project}/prod\" {{ capabilities = [\"deny\"] }}"
+    );
+    theirs.put("sys/policies/acl/app", &json!({ "policy": text })).expect(204);
+    let tokens = [("slash", "group/app"), ("wildcard", "+")].map(|(role, project)| {
+        theirs.post(&format!("auth/approle/role/{role}"), &json!({ "token_policies": "app", "role_id": role }));
+        // Vault checks the size of alias metadata only at the first login.
+        let [_, token] = [1, 600].map(|length| {
+            let metadata = json!({ "metadata": json!({ "project": project, "long": "x".repeat(length) }).to_string() });
+            let made = theirs.post(&format!("auth/approle/role/{role}/secret-id"), &metadata).expect(200).json();
+            let login = json!({ "role_id": role, "secret_id": made["data"]["secret_id"] });
+            theirs.without_token().post("auth/approle/login", &login).expect(200).json()["auth"]["client_token"].take()
+        });
+        token
+    });
+
+    let (keyward, snapshot, keys) = (Server::dev(), vault.snapshot(), vault.keys[..2].join("\n"));
+    let ours = keyward.client();
+    let report = open(&keyward.address, &ours, &snapshot, &keys, &["-format=json"]).succeeds().json();
+    let statuses = |at: &Client| {
+        tokens.each_ref().map(|token| {
+            let mut client = at.with_token(token.as_str().unwrap());
+            ["group/app/db", "group/app/prod", "other/db"].map(|path| client.get(&format!("secret/data/{path}")).status)
+        })
+    };
+    assert_eq!(statuses(&theirs), [[404, 403, 403], [403; 3]]);
+    assert_eq!(statuses(&ours), statuses(&theirs), "{report}");
+    assert_eq!(remarks(&report, "refused"), [""; 0], "{report}");
+    assert!(report.to_string().contains("deny_slash_in_templated_paths"), "{report}");
+
+    let again = open(&keyward.address, &ours, &snapshot, &keys, &["-format=json"]).succeeds().json();
+    assert!(again["counts"].as_object().unwrap().values().all(|row| row["new"] == 0 && row["updated"] == 0), "{again}");
+}
+
+#[test]
 fn a_later_snapshot_brings_what_changed_there_and_leaves_what_changed_here() {
     let Some(vault) = Vault::raft() else { return };
     let (mut theirs, keys) = (vault.client(), vault.keys[..2].join("\r\n"));

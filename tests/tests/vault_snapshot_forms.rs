@@ -57,6 +57,42 @@ fn enterprise_without_wrapping_opens() {
 }
 
 #[test]
+fn template_settings_follow_the_product_and_its_version() {
+    // Each case: OpenBao or not, the version, the stored settings, the expected ones (slashes, wildcards).
+    for (openbao, version, stored, expected) in [
+        (false, None, None, (true, true)),
+        (false, Some("1.21.4"), None, (true, true)),
+        (false, Some("2.0.0"), None, (true, true)),
+        (false, Some("2.0.1"), None, (true, false)),
+        (false, Some("2.10.0+ent"), None, (true, false)),
+        (false, Some("unknown"), None, (true, false)),
+        (true, Some("2.5.5"), None, (true, true)),
+        (true, Some("2.6.0-beta20260622"), None, (true, true)),
+        (true, Some("2.6.0"), None, (false, false)),
+        (true, Some("2.6.2"), Some((true, false)), (true, false)),
+        (true, Some("2.6.2"), Some((false, true)), (false, true)),
+    ] {
+        let mut forged = Forged::new(&[], &[]);
+        let mut policy = json!({ "Raw": "" });
+        if let Some((slashes, wildcards)) = stored {
+            policy["AllowSlashesInIdentityTemplates"] = json!(slashes);
+            policy["AllowWildcardsInIdentityTemplates"] = json!(wildcards);
+        }
+        forged.json("sys/policy/app", &policy);
+        if let Some(version) = version {
+            let note = json!({ "Version": version, "TimestampInstalled": "2026-01-01T00:00:00Z" });
+            forged.json(&format!("core/versions/{version}"), &note);
+        }
+        if openbao {
+            forged.put("core/root-key", b"{}");
+        }
+        let policy = forged.open().unwrap().policies().next().unwrap().unwrap();
+        let found = (policy.allow_slashes_in_templates, policy.allow_wildcards_in_templates);
+        assert_eq!(found, expected, "{openbao} {version:?}");
+    }
+}
+
+#[test]
 fn files_of_others_are_named() {
     let tar = |name: &str, content: &str| archive::pack(&[(name.to_owned(), content.into())]);
     for (file, is) in [

@@ -4,7 +4,7 @@ use keyward_model::Timestamp;
 
 use crate::json::Json;
 use crate::proto::Message;
-use crate::{Error, Items, Snapshot};
+use crate::{About, Error, Items, Product, Snapshot};
 
 /// A policy.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,6 +19,11 @@ pub struct Policy {
     pub end: Option<Timestamp>,
     /// OpenBao only: every write must name the version that it replaces.
     pub cas_required: bool,
+    /// Whether a value in a path template could contain `/`. Vault can forbid that in its configuration file, which is not
+    /// part of a snapshot.
+    pub allow_slashes_in_templates: bool,
+    /// Whether a value in a path template could contain `*` and `+`, as wildcards.
+    pub allow_wildcards_in_templates: bool,
 }
 
 /// The language of a policy.
@@ -92,11 +97,20 @@ impl Snapshot {
             ("sys/policy-rgp/", PolicyKind::SentinelRole),
             ("sys/policy-egp/", PolicyKind::SentinelEndpoint),
         ];
-        Box::new(folders.into_iter().flat_map(|(folder, kind)| {
+        let (slashes, wildcards) = template_defaults(self.about());
+        Box::new(folders.into_iter().flat_map(move |(folder, kind)| {
             self.store.objects(folder, move |name, stored| {
                 let (text, end, cas_required) =
                     (stored.text("Raw")?, stored.time("Expiration")?, stored.flag("CASRequired")?);
-                Ok(Policy { name: name.to_owned(), kind, text, end, cas_required })
+                Ok(Policy {
+                    name: name.to_owned(),
+                    kind,
+                    text,
+                    end,
+                    cas_required,
+                    allow_slashes_in_templates: slashes || stored.flag("AllowSlashesInIdentityTemplates")?,
+                    allow_wildcards_in_templates: wildcards || stored.flag("AllowWildcardsInIdentityTemplates")?,
+                })
             })
         }))
     }
@@ -154,4 +168,25 @@ impl Snapshot {
         }
         Ok(devices)
     }
+}
+
+/// Whether the release allowed slashes, and wildcards, in the template values of every policy.
+/// Vault rejects wildcards since 2.0.1. OpenBao rejects both since 2.6.0, unless the policy allows them.
+fn template_defaults(about: &About) -> (bool, bool) {
+    match about.product {
+        // Only early releases of Vault do not record their version.
+        Product::Vault => (true, about.version.as_deref().is_none_or(|version| is_before(version, [2, 0, 1]))),
+        Product::OpenBao => {
+            let allows = about.version.as_deref().is_some_and(|version| is_before(version, [2, 6, 0]));
+            (allows, allows)
+        }
+    }
+}
+
+/// Compares a semantic version with a release. An unreadable version counts as recent, which is the stricter reading.
+fn is_before(version: &str, release: [u32; 3]) -> bool {
+    let version = version.split_once('+').map_or(version, |(version, _)| version);
+    let (numbers, is_prerelease) = version.split_once('-').map_or((version, false), |(numbers, _)| (numbers, true));
+    let numbers: Result<Vec<u32>, _> = numbers.split('.').map(str::parse).collect();
+    numbers.is_ok_and(|numbers| numbers[..] < release[..] || (is_prerelease && numbers == release))
 }

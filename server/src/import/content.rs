@@ -83,12 +83,18 @@ pub struct Lockout {
 }
 
 /// An ACL policy.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Policy {
     /// With the paths that mounts have here.
     pub text: String,
     /// When it ends.
     pub expires: Option<Timestamp>,
+    /// Whether template values may contain `/`. Omitted if false, so that the hashes of earlier imports still match.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_slashes_in_templates: bool,
+    /// Whether template values may contain `*` and `+`. Omitted if false, for the same reason.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_wildcards_in_templates: bool,
 }
 
 /// A KV 2 secret without its values.

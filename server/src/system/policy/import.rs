@@ -27,7 +27,10 @@ pub const POLICY: Importer = Importer {
 /// `default` counts as absent while it has the text that it began with.
 fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
     let found = policies::get(draft, at.name)?.filter(|found| at.name != "default" || found.text != DEFAULT_POLICY);
-    found.map(|Stored { text, expires, .. }| state_of(&Policy { text, expires })).transpose()
+    let Some(Stored { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found else {
+        return Ok(None);
+    };
+    state_of(&Policy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates }).map(Some)
 }
 
 /// A text that does not parse here is stored all the same. WHY: it may deny something, and then its holders must have no rights
@@ -47,7 +50,12 @@ fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
 }
 
 fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal> {
-    let mut next = Stored { expires: policy.expires, ..Stored::new(name, policy.text.clone(), draft.now()) };
+    let mut next = Stored {
+        expires: policy.expires,
+        allow_slashes_in_templates: policy.allow_slashes_in_templates,
+        allow_wildcards_in_templates: policy.allow_wildcards_in_templates,
+        ..Stored::new(name, policy.text.clone(), draft.now())
+    };
     if let Some(before) = policies::get(draft, name)? {
         (next.version, next.versioned, next.cas_required) = (before.version + 1, before.versioned, before.cas_required);
     }
@@ -56,7 +64,7 @@ fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal
 
 fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
     if at.name == "default" {
-        return put(draft, at.name, &Policy { text: DEFAULT_POLICY.to_owned(), expires: None });
+        return put(draft, at.name, &Policy { text: DEFAULT_POLICY.to_owned(), ..Policy::default() });
     }
     let key = policies::key_of(draft.keyring(), at.name);
     Ok(draft.remove(Table::Policies, &key)?)

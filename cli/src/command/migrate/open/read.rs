@@ -164,7 +164,15 @@ impl<'a> Reader<'a> {
                 BUILT_IN.contains(&policy.name.as_str()) || (policy.name == "default" && rules::is_stock(&policy.text));
             if policy.kind == PolicyKind::Acl && !is_own && policy.end.is_none_or(|end| end > self.now) {
                 let text = rules::follow(&policy.name, &policy.text, self.names)?;
-                texts.insert(policy.name, content::Policy { text, expires: policy.end });
+                // Without templates the settings have no effect, and would only make equal policies differ.
+                let is_templated = keyward_policy::parse(&text).is_ok_and(|parsed| parsed.is_templated());
+                let content = content::Policy {
+                    text,
+                    expires: policy.end,
+                    allow_slashes_in_templates: is_templated && policy.allow_slashes_in_templates,
+                    allow_wildcards_in_templates: is_templated && policy.allow_wildcards_in_templates,
+                };
+                texts.insert(policy.name, content);
             }
         }
         Ok(texts)

@@ -98,6 +98,16 @@ pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -
         if text.text.contains("mfa_methods") {
             report.warn(&shown, "its `mfa_methods` ask for no second factor here".into());
         }
+        if text.allow_slashes_in_templates && reader.snapshot.about().product == Product::Vault {
+            let remark = "its template values may contain `/`, as by default in Vault; if Vault's configuration has \
+                          deny_slash_in_templated_paths, set allow_slashes_in_identity_templates=false";
+            report.warn(&shown, remark.into());
+        }
+        if text.allow_wildcards_in_templates {
+            let remark = "`*` and `+` in its template values are wildcards, as at the source; if callers can choose \
+                          these values, set allow_wildcards_in_identity_templates=false";
+            report.warn(&shown, remark.into());
+        }
         for (name, _) in reader.names.renamed().filter(|(name, _)| text.text.contains(&format!("\"{name}\""))) {
             report.warn(&shown, format!("its parameters may name the policy `{name}`, and do not follow -policy"));
         }

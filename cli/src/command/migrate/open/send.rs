@@ -158,7 +158,7 @@ impl<'a> Sender<'a> {
     /// # Errors
     /// Refused.
     pub(super) fn has_own_policy(&self, name: &str) -> Result<bool, CliError> {
-        let content = json!(content::Policy { text: String::new(), expires: None });
+        let content = json!(content::Policy::default());
         let name = format!("sys/policies/acl/{name}");
         let probe = Item { name, content: Some(&content), values: Vec::new(), more: false, overwrite: false };
         debug_assert!(self.dry_run);
