@@ -1,9 +1,10 @@
-//! Rules in force on every node of a cluster.
+//! Rules in force on every node of a cluster, and the limits on a change of rules.
 
 use std::time::{Duration, Instant};
 
 use keyward_tests::cluster::Cluster;
-use serde_json::json;
+use keyward_tests::server::Server;
+use serde_json::{Value, json};
 
 /// The longest until an activated version decides on all connected nodes.
 const ACTIVE_MAX: Duration = Duration::from_secs(1);
@@ -32,4 +33,36 @@ fn three_nodes_decide_by_an_activated_version_and_by_the_one_before_again() {
         }
         assert!(begun.elapsed() < ACTIVE_MAX, "{path}: {:?}", begun.elapsed());
     }
+}
+
+#[test]
+fn a_change_that_expands_beyond_the_limits_is_refused() {
+    let server = Server::dev();
+    let mut root = server.client().with_patience(Duration::from_secs(120));
+    let purposes: Vec<_> = (0..1000).map(|n| format!("purpose-{n}")).collect();
+    let mut wide = policy(0, 32, 31);
+    wide["conditions"] = json!({ "purpose": purposes });
+    let policies: Vec<_> = (0..10).map(|id| policy(id, 32, 31)).collect();
+    let documents =
+        policies.iter().enumerate().map(|(n, policy)| json!({ "name": format!("d{n}"), "text": policy.to_string() }));
+    for (changes, limit) in [
+        (json!([{ "name": "one", "text": json!(policies).to_string() }]), "more than 5000 rules"),
+        (documents.collect(), "more than 5000 rules"),
+        (json!([{ "name": "wide", "text": wide.to_string() }]), "more than 4194304 bytes"),
+    ] {
+        let body = json!({ "changes": changes });
+        let answer = root.post("policies/validate", &body).expect(200).json();
+        assert_eq!(answer["valid"], false);
+        assert!(answer["errors"][0]["text"].as_str().is_some_and(|text| text.contains(limit)), "{answer}");
+        assert_eq!(root.post("policies/drafts", &body).json()["code"], "POLICY_INVALID");
+    }
+    let within = json!({ "changes": [{ "name": "one", "text": policy(0, 32, 31).to_string() }] });
+    assert_eq!(root.post("policies/validate", &within).expect(200).json()["valid"], true);
+}
+
+/// A JSON policy that expands to `principals` × `resources` rules.
+fn policy(id: usize, principals: usize, resources: usize) -> Value {
+    let principals: Vec<_> = (0..principals).map(|n| format!("group:g{n}")).collect();
+    let resources: Vec<_> = (0..resources).map(|n| format!("secret/f{n}/*")).collect();
+    json!({ "id": format!("p{id}"), "effect": "allow", "principals": principals, "actions": ["secrets:read"], "resources": resources })
 }

@@ -40,7 +40,9 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
             draft.faults.push(source.fault(statement.start, format!("`@id(\"{id}\")` stands at line {first}, too")));
         }
         let spot = Spot { source, start: statement.start };
-        if let Some(rule) = finish(ground, policy.new_id(PolicyId::new(&id)), &spot, &mut draft) {
+        let policy = policy.new_id(PolicyId::new(&id));
+        validate(ground, &policy, &spot, &mut draft);
+        if let Some(rule) = finish(ground, policy, &spot, &mut draft) {
             spot.lint(&rule, site, &mut draft.warnings);
             draft.rules.push(Placed { rule: Arc::new(rule), line, column });
         }
@@ -56,7 +58,9 @@ pub(crate) fn guards(ground: &Ground, text: &str) -> Result<Vec<Arc<Rule>>, Vec<
         let policy = parse(&source, &statement)?;
         let id = PolicyId::new(policy.annotation("id").unwrap_or_default());
         let spot = Spot { source: &source, start: statement.start };
-        if let Some(rule) = finish(ground, policy.new_id(id), &spot, &mut draft) {
+        let policy = policy.new_id(id);
+        validate(ground, &policy, &spot, &mut draft);
+        if let Some(rule) = finish(ground, policy, &spot, &mut draft) {
             draft.rules.push(Placed { rule: Arc::new(rule), line: 0, column: 0 });
         }
     }
@@ -73,12 +77,19 @@ pub(crate) struct Spot<'a> {
     pub(crate) start: usize,
 }
 
-/// Checks a policy that has its id, and makes a rule of it. `None`: the draft says why.
+/// Reads the annotations of a policy that has its id, and makes a rule of it. `None` once the document has a fault.
 pub(crate) fn finish(ground: &Ground, policy: Policy, spot: &Spot<'_>, draft: &mut Draft) -> Option<Rule> {
-    let faults_before = draft.faults.len();
     let (terms, obligations, faults) = annotations::read(&policy);
     draft.faults.extend(faults.into_iter().map(|text| spot.source.fault(spot.start, text)));
-    let set = PolicySet::from_policies([policy.clone()]).ok()?;
+    if draft.faults.is_empty() { Rule::new(ground, policy, terms, obligations) } else { None }
+}
+
+/// Validates a policy against the schema, and adds the faults and warnings to the draft.
+pub(crate) fn validate(ground: &Ground, policy: &Policy, spot: &Spot<'_>, draft: &mut Draft) {
+    let Ok(set) = PolicySet::from_policies([policy.clone()]) else {
+        draft.faults.push(spot.source.fault(spot.start, "this policy cannot be validated"));
+        return;
+    };
     let result = ground.validator.validate_with_level(&set, ValidationMode::Strict, LEVEL_MAX);
     draft.faults.extend(result.validation_errors().map(|error| spot.say(error)));
     for warning in result.validation_warnings() {
@@ -90,7 +101,6 @@ pub(crate) fn finish(ground: &Ground, policy: Policy, spot: &Spot<'_>, draft: &m
             _ => draft.warnings.push(spot.say(warning)),
         }
     }
-    if draft.faults.len() > faults_before { None } else { Rule::new(ground, policy, terms, obligations) }
 }
 
 impl Spot<'_> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ground::ground;
 use crate::rule::Rule;
-use crate::source::Source;
+use crate::source::{Source, statements};
 use crate::{cedar_text, json};
 
 /// The longest text, in bytes.
@@ -25,6 +25,34 @@ pub struct Document {
     pub language: Language,
     /// The text.
     pub text: String,
+}
+
+/// The size of a document once its JSON policies are expanded. Time and memory for [`Compiled::read`] grow with both numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Expansion {
+    /// Rules: one for a Cedar policy, and one for each pair of principal and resource of a JSON policy.
+    pub rules: usize,
+    /// Bytes of the text, plus those of the conditions and obligations that each further pair repeats.
+    pub bytes: usize,
+}
+
+impl Expansion {
+    /// Measures a document without compiling it, in time linear in its text. Faults are left to [`Compiled::read`].
+    pub fn of(document: &Document) -> Self {
+        let source = Source::new(&document.text);
+        let expanded = match document.language {
+            _ if document.text.len() > DOCUMENT_BYTES_MAX => Self::default(),
+            Language::Cedar => Self { rules: statements(source.text).len(), bytes: 0 },
+            Language::Json => json::expansion(&source),
+        };
+        expanded.plus(Self { rules: 0, bytes: document.text.len() })
+    }
+
+    /// The sum of both.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self { rules: self.rules.saturating_add(other.rules), bytes: self.bytes.saturating_add(other.bytes) }
+    }
 }
 
 /// How a document is written.

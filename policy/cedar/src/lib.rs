@@ -44,7 +44,7 @@ pub use ask::{
     Ticket,
 };
 pub use decision::{Decision, Effect, Obligation, Revalidate, Terms};
-pub use document::{Compiled, DOCUMENT_BYTES_MAX, Document, Fault, Language, Reading, Site};
+pub use document::{Compiled, DOCUMENT_BYTES_MAX, Document, Expansion, Fault, Language, Reading, Site};
 pub use explain::{Explanation, Failed, Hint, NearMiss};
 pub use question::{Directory, Doing, Named, Question};
 pub use set::{Home, RuleSet, guards_met_by_plain_read};

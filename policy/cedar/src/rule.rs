@@ -77,7 +77,7 @@ pub(crate) struct Scope {
 }
 
 /// One side of a scope. Both parts have to match where they are given.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Side {
     pub(crate) kind: Option<EntityTypeName>,
     pub(crate) entity: Option<EntityUid>,
@@ -86,7 +86,7 @@ pub(crate) struct Side {
 }
 
 impl Scope {
-    fn of(ground: &Ground, policy: &Policy) -> Self {
+    pub(crate) fn of(ground: &Ground, policy: &Policy) -> Self {
         use {PrincipalConstraint as P, ResourceConstraint as R};
         let side = |kind, entity, exact| Side { kind, entity, exact };
         Self {

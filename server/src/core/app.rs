@@ -41,6 +41,7 @@ use crate::core::refusal::Refusal;
 use crate::core::registry::Registry;
 use crate::core::rekey::Rekeying;
 use crate::core::rules::active::Active;
+use crate::core::rules::compiler::Compiler;
 use crate::core::rules::rows::Seen;
 use crate::core::sender::proofs::Proofs;
 use crate::core::token::imported::Long;
@@ -77,6 +78,8 @@ pub struct App {
     pub stores: Kept,
     /// What log-ins share.
     pub logins: Logins,
+    /// Queues for compiling rules.
+    pub compiler: Compiler,
     /// Proofs of senders' keys, and the nonces for them.
     pub proofs: Proofs,
     /// When the node started.
@@ -218,6 +221,7 @@ impl App {
             outgoing: Outgoing::default(),
             stores: Kept::default(),
             logins: Logins::default(),
+            compiler: Compiler::default(),
             proofs,
             started,
             rotating: tokio::sync::Mutex::new(()),

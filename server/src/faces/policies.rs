@@ -39,7 +39,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "policies.validate",
         at: "validate",
         verbs: &[Operation::Update],
-        act: Act::Now(|context, _| check::validate(context)),
+        act: Act::Later(|context, _| Box::pin(check::validate(context))),
         ..READ
     },
     Endpoint {

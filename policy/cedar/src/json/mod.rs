@@ -10,18 +10,18 @@ mod reader;
 
 mod scope;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use cedar_policy::pst::{self, ActionConstraint, Clause, ResourceConstraint, SmolStr};
-use cedar_policy::{EntityTypeName, Policy};
+use cedar_policy::{EntityId, EntityTypeName, EntityUid, Policy};
 
 use crate::Action;
 use crate::annotations::{TTL_S_MAX, USES_MAX, revalidate};
-use crate::cedar_text::{Spot, finish};
-use crate::document::{Draft, Placed, Site};
+use crate::cedar_text::{Spot, finish, validate};
+use crate::document::{Draft, Expansion, Placed, Site};
 use crate::ground::{Ground, Kind};
-use crate::rule::GUARD;
+use crate::rule::{GUARD, Scope, Side};
 use crate::source::Source;
 
 use expr::{Tree, if_known};
@@ -53,12 +53,8 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
             return draft;
         }
     };
-    let policies = match &top.value {
-        Value::List(policies) => policies,
-        _ => std::slice::from_ref(&top),
-    };
     let mut seen: BTreeMap<String, u32> = BTreeMap::new();
-    for node in policies {
+    for node in top.items() {
         if draft.is_full(source, node.at) {
             break;
         }
@@ -73,9 +69,13 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
         }
         let is_sound = reader.faults.is_empty();
         draft.faults.append(&mut reader.faults);
-        for policy in policy.into_iter().flatten().filter(|_| is_sound) {
+        let mut validated = HashSet::new();
+        for (policy, shape) in policy.into_iter().flatten().filter(|_| is_sound) {
             let spot = Spot { source, start: node.at };
             let (line, column) = source.position(node.at);
+            if validated.insert(shape) {
+                validate(ground, &policy, &spot, &mut draft);
+            }
             if let Some(rule) = finish(ground, policy, &spot, &mut draft) {
                 spot.lint(&rule, site, &mut draft.warnings);
                 draft.rules.push(Placed { rule: Arc::new(rule), line, column });
@@ -83,6 +83,44 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
         }
     }
     draft
+}
+
+/// The rules that a document expands to, and the bytes that they repeat.
+pub(crate) fn expansion(source: &Source<'_>) -> Expansion {
+    let Ok(top) = node::read(source) else { return Expansion::default() };
+    let of_policy = |policy: &Node| {
+        let Value::Object(members) = &policy.value else { return Expansion::default() };
+        let named = |names: &'static [&str]| members.iter().filter(move |member| names.contains(&&*member.name));
+        let count = |names| named(names).map(|member| member.node.items().len()).sum::<usize>().max(1);
+        let rules = count(&["principal", "principals"]).saturating_mul(count(&["resources"]));
+        let repeated: usize = named(&["conditions", "obligations"]).map(|member| member.node.size()).sum();
+        Expansion { rules, bytes: repeated.saturating_mul(rules - 1) }
+    };
+    top.items().iter().map(of_policy).fold(Expansion::default(), Expansion::plus)
+}
+
+/// The part of a pair that Cedar's validator looks at. Validation takes most of the time, and pairs of one policy with the same
+/// shape have the same result.
+#[derive(PartialEq, Eq, Hash)]
+struct Shape {
+    principal: Side,
+    resource: Side,
+    key: Option<String>,
+}
+
+impl Shape {
+    fn of(ground: &Ground, policy: &Policy, key: Option<String>) -> Self {
+        // Ids count only where they are not ASCII: the validator warns of confusable characters in them.
+        let anonymous = |side: Side| {
+            let entity = side.entity.map(|entity| match entity.id().unescaped().is_ascii() {
+                true => EntityUid::from_type_name_and_id(entity.type_name().clone(), EntityId::new("")),
+                false => entity,
+            });
+            Side { entity, ..side }
+        };
+        let Scope { principal, resource, .. } = Scope::of(ground, policy);
+        Self { principal: anonymous(principal), resource: anonymous(resource), key }
+    }
 }
 
 fn id_of(node: &Node) -> Option<&str> {
@@ -100,7 +138,7 @@ fn policy(
     site: &Site<'_>,
     node: &Node,
     draft: &mut Draft,
-) -> Option<Vec<Policy>> {
+) -> Option<Vec<(Policy, Shape)>> {
     let members = reader.members(node, "a policy", MEMBERS)?;
     let mut needed = |names: &[&str]| {
         let found: Vec<_> = members.iter().filter(|member| names.contains(&&*member.name)).collect();
@@ -191,7 +229,9 @@ fn policy(
         let clauses = key.into_iter().chain(clauses.iter().cloned()).map(Clause::When);
         let template = pst::Template::new(&*id, effect, who.scope.clone(), action.clone(), scope);
         let template = template.with_annotations(annotations).try_with_clauses(clauses).ok()?;
-        Policy::from_pst(pst::Policy::Static(template.try_into().ok()?)).ok()
+        let policy = Policy::from_pst(pst::Policy::Static(template.try_into().ok()?)).ok()?;
+        let shape = Shape::of(ground, &policy, place.key.clone());
+        Some((policy, shape))
     });
     let made: Option<Vec<_>> = made.collect();
     made.or_else(|| reader.wrong(node.at, "this policy has no form in Cedar"))

@@ -36,6 +36,28 @@ pub(crate) struct Member {
     pub(crate) node: Node,
 }
 
+impl Node {
+    /// The items of a list; any other value counts as a list of one.
+    pub(crate) fn items(&self) -> &[Self] {
+        match &self.value {
+            Value::List(items) => items,
+            _ => std::slice::from_ref(self),
+        }
+    }
+
+    /// The approximate length of the value as compact JSON, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        match &self.value {
+            Value::Null | Value::Bool(_) | Value::Number(_) => 5,
+            Value::Text(text) => text.len() + 3,
+            Value::List(items) => items.iter().map(Self::size).sum::<usize>() + 2,
+            Value::Object(members) => {
+                members.iter().map(|member| member.name.len() + 3 + member.node.size()).sum::<usize>() + 2
+            }
+        }
+    }
+}
+
 /// Reads a text that is one JSON value.
 pub(crate) fn read(source: &Source<'_>) -> Result<Node, Fault> {
     if source.text.trim().is_empty() {

@@ -33,6 +33,10 @@ impl<'a> Reader<'a> {
             return self.wrong(node.at, format!("{what}: expected an object `{{…}}`"));
         };
         for (n, member) in members.iter().enumerate() {
+            // The search for duplicates is quadratic, and further faults would not be reported.
+            if self.faults.len() >= FAULTS_MAX {
+                break;
+            }
             if !known.contains(&&*member.name) {
                 let text = format!("`{}` is unknown here: there are {}", member.name, listed(known));
                 self.wrong::<()>(member.at, text);

@@ -159,3 +159,15 @@ fn long_documents_are_read_in_time_or_refused() {
     }
     assert!(read(Cedar, &" ".repeat(DOCUMENT_BYTES_MAX + 1)).unwrap_err()[0].text.contains("are too many"));
 }
+
+#[test]
+fn the_expansion_is_known_before_a_document_is_compiled() {
+    let json = r#"[{"id":"a","effect":"deny","principals":["group:a","user:b"],"actions":["secrets:read"],
+        "resources":["a/*","b","c#k"],"conditions":{"purpose":"pay"}},
+        {"id":"b","effect":"deny","principal":"*","actions":["secrets:read"],"resources":"*"}]"#;
+    for (language, text, repeated) in [(Json, json, 5 * 18), (Cedar, EXAMPLES, 0)] {
+        let expansion = crate::Expansion::of(&crate::Document { name: "test".into(), language, text: text.into() });
+        assert_eq!(expansion.rules, read(language, text).unwrap().ids().count());
+        assert_eq!(expansion.bytes, text.len() + repeated);
+    }
+}

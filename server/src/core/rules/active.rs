@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use keyward_cedar::{Compiled, Document, Fault, Home, Language, RuleSet, Site};
 use keyward_state::tenant::Tenant;
 
@@ -23,6 +24,8 @@ pub struct Active {
     pub documents: BTreeMap<String, Loaded>,
     /// What tells the newest version from another of the same number, of a state that was restored.
     stamp: Option<rows::Version>,
+    /// Documents that this node compiled for the next version, by name, each with its text.
+    precompiled: ArcSwap<BTreeMap<String, (Text, Loaded)>>,
 }
 
 /// A document in force.
@@ -54,7 +57,7 @@ impl Active {
             },
             None => all(seen, &BTreeMap::new())?,
         };
-        Ok(Arc::new(Self { version, set: set(&documents, strict), documents, stamp }))
+        Ok(Arc::new(Self { version, set: set(&documents, strict), documents, stamp, precompiled: ArcSwap::default() }))
     }
 
     /// What the next version would be, in which these documents are others, or are gone.
@@ -67,7 +70,30 @@ impl Active {
                 None => drop(documents.remove(&name)),
             }
         }
-        Self { version: self.version + 1, set: set(&documents, strict), documents, stamp: None }
+        Self {
+            version: self.version + 1,
+            set: set(&documents, strict),
+            documents,
+            stamp: None,
+            precompiled: ArcSwap::default(),
+        }
+    }
+
+    /// Offers compiled documents to the [`Active::load`] of the next version, which runs on an event loop.
+    pub fn offer(&self, documents: BTreeMap<String, (Text, Loaded)>) {
+        self.precompiled.store(Arc::new(documents));
+    }
+
+    /// Reads a document of a later version, and compiles it unless exactly this text was offered.
+    fn read(&self, seen: &mut Seen<'_>, standing: Standing) -> Result<Loaded, Refusal> {
+        let Standing { name, place } = standing;
+        let text = rows::text(seen, &place)?;
+        Ok(match self.precompiled.load().get(&name) {
+            Some((offered, loaded)) if *offered == text && loaded.place.version == place.version => {
+                Loaded { place, ..loaded.clone() }
+            }
+            _ => Loaded::compile(&text, place),
+        })
     }
 
     /// Its documents with those of these names as they are now.
@@ -75,7 +101,7 @@ impl Active {
         let mut documents = self.documents.clone();
         for name in names {
             match rows::standing(seen, name)? {
-                Some(standing) => drop(documents.insert(standing.name.clone(), Loaded::read(seen, standing)?)),
+                Some(standing) => drop(documents.insert(standing.name.clone(), self.read(seen, standing)?)),
                 None => drop(documents.remove(name)),
             }
         }
@@ -120,7 +146,7 @@ fn all(seen: &mut Seen<'_>, known: &BTreeMap<String, Loaded>) -> Result<BTreeMap
         let name = standing.name.clone();
         let loaded = match known.get(&name).filter(|known| known.place == standing.place) {
             Some(known) => known.clone(),
-            None => Loaded::read(seen, standing)?,
+            None => Loaded::compile(&rows::text(seen, &standing.place)?, standing.place),
         };
         documents.insert(name, loaded);
     }
@@ -128,24 +154,19 @@ fn all(seen: &mut Seen<'_>, known: &BTreeMap<String, Loaded>) -> Result<BTreeMap
 }
 
 impl Loaded {
-    /// The document, read from its text.
-    ///
-    /// # Errors
-    /// A row cannot be read. A text that this release cannot read is no error here.
-    pub fn read(seen: &mut Seen<'_>, standing: Standing) -> Result<Self, Refusal> {
-        let Standing { name, place } = standing;
-        let text = rows::text(seen, &place)?;
+    /// Compiles a stored text. One that this release cannot read has no rules, and is logged.
+    pub fn compile(text: &Text, place: Place) -> Self {
         let language = text.document.language;
         let rules = text.compile(place.version);
         if let Err(faults) = &rules {
             let why = faults.first().map(Fault::to_string).unwrap_or_default();
             tracing::error!(
-                document = %name,
+                document = %text.document.name,
                 error = %why,
                 "a document of rules cannot be read by this release: no secret is served until it is changed or removed"
             );
         }
-        Ok(Self { place, language, rules: rules.ok().map(Arc::new) })
+        Self { place, language, rules: rules.ok().map(Arc::new) }
     }
 }
 

@@ -4,7 +4,8 @@
 //! documents there are. The documents of the newest version decide, together with the guards that ship with the program.
 //!
 //! Reading order: [`rows`] (what is kept, and where), [`change`] (the next version), [`drafts`] (changes that wait), [`active`]
-//! (what decides on this node), [`schemes`] (mounts that rules name in another way).
+//! (what decides on this node), [`compiler`] (the queue for compiling), [`schemes`]
+//! (mounts that rules name in another way).
 
 pub mod rows;
 
@@ -14,6 +15,8 @@ pub mod drafts;
 
 pub mod active;
 
+pub mod compiler;
+
 pub mod schemes;
 
 /// The format of the data from which on there are rules: each member decides by them then.
@@ -22,6 +25,10 @@ pub const FORMAT: u32 = 3;
 pub const DOCUMENTS_MAX: usize = 20_000;
 /// Most documents that one change touches.
 pub const CHANGES_MAX: usize = 1000;
+/// Most rules that the documents of one change expand to. Stored documents are not held to it.
+pub const CHANGE_RULES_MAX: usize = 5000;
+/// Most bytes that the documents of one change expand to. Stored documents are not held to it.
+pub const CHANGE_BYTES_MAX: usize = 4 << 20;
 
 #[cfg(test)]
 mod tests;

@@ -167,3 +167,35 @@ fn a_forbid_reaches_what_an_acl_policy_permits_and_a_permit_what_none_does() {
         assert_eq!(worker.app.decisions.forbidden.get(), 4);
     });
 }
+
+#[test]
+fn stored_documents_load_beyond_the_limits_on_a_change() {
+    on_a_node(async |worker, _| {
+        let names = |prefix: &str, count: usize| (0..count).map(|n| format!("{prefix}{n}")).collect::<Vec<_>>();
+        let policy = |id: &String| {
+            serde_json::json!({ "id": id, "effect": "deny", "principals": names("group:g", 30), "actions": ["secrets:read"],
+                "resources": names("keyward+kv2://secret/s", 30) })
+        };
+        let text = names("p", 6).iter().map(policy).collect::<serde_json::Value>().to_string();
+        let document = Document { name: "large".into(), language: Language::Json, text };
+        apply(worker, &[("large", Edit::Write(Text { document, mounts: BTreeMap::new() }))]).await.unwrap();
+        let rules = worker.tables().unwrap().rules.documents["large"].rules.clone().unwrap();
+        assert!(rules.ids().count() > super::CHANGE_RULES_MAX);
+    });
+}
+
+#[test]
+fn an_offered_document_is_used_only_for_the_same_text() {
+    on_a_node(async |worker, _| {
+        for (offered, written, is_reused) in [("one", "one", true), ("two", "three", false)] {
+            let base = std::sync::Arc::clone(&worker.tables().unwrap().rules);
+            let Edit::Write(text) = forbid("a", offered) else { panic!("not a text") };
+            let place = super::rows::Place { version: base.version + 1, at: 0, sha256: change::hash(&text) };
+            let loaded = super::active::Loaded::compile(&text, place);
+            base.offer(BTreeMap::from([("a".to_owned(), (text, loaded.clone()))]));
+            apply(worker, &[("a", forbid("a", written))]).await.unwrap();
+            let rules = worker.tables().unwrap().rules.documents["a"].rules.clone().unwrap();
+            assert_eq!(std::sync::Arc::ptr_eq(&rules, &loaded.rules.unwrap()), is_reused);
+        }
+    });
+}

@@ -1,5 +1,7 @@
 //! Drafts, and what puts them in force and takes them back.
 
+use std::sync::Arc;
+
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
@@ -21,7 +23,7 @@ pub(super) async fn propose(context: &Context<'_>) -> Result<Answer, Refusal> {
     let body = Members::of(context.params.body(), &["changes", "base_version"])?;
     let changes = check::changes(body)?;
     let base = version(body, "base_version", "`base_version` must be a version of the rules, like \"pv_3\"")?;
-    let checked = Checked::of(context, &changes)?;
+    let checked = Checked::of(context, &context.worker.app.compiler.changes, changes.clone()).await?;
     checked.demand(true)?;
     let base = base.unwrap_or(checked.base.version);
     if base != checked.base.version {
@@ -50,9 +52,8 @@ pub(super) async fn propose(context: &Context<'_>) -> Result<Answer, Refusal> {
 pub(super) async fn activate(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     may_change(context)?;
     let force = flag(Members::of(context.params.body(), &["force"])?)?;
-    let keys = context.keys()?;
-    let proposal = drafts::find(&mut look::seen(context, &keys), id)?;
-    let checked = Checked::of(context, &proposal.changes)?;
+    let proposal = drafts::find(&mut look::seen(context, &*context.keys()?), id)?;
+    let checked = Checked::of(context, &context.worker.app.compiler.changes, proposal.changes).await?;
     if proposal.base_version != checked.base.version {
         return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
     }
@@ -86,15 +87,17 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<Answer, Refusal> 
     if reason.as_ref().is_some_and(|reason| reason.len() > REASON_BYTES_MAX) {
         return Err(invalid("`reason` has at most 512 bytes"));
     }
-    let keys = context.keys()?;
-    let now = context.worker.tables()?.rules.version;
+    let permit = context.worker.app.compiler.changes.acquire().await?;
+    let (keys, base) = (context.keys()?, Arc::clone(&context.worker.tables()?.rules));
+    let now = base.version;
     // One roll-back after the other goes further back, not to what the one before took out of force.
     let standing = rows::version(&mut look::seen(context, &keys), now)?;
     let now_is = standing.map_or(now, |version| if let Origin::Rollback(to) = version.origin { to } else { now });
     let to = to.or(now_is.checked_sub(1)).filter(|to| *to < now);
     let to = to.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))?;
     let edits = change::back(&mut look::seen(context, &keys), now, to)?;
-    let checked = Checked::back(context, edits)?;
+    drop(keys);
+    let checked = Checked::back(context, permit, &base, edits).await?;
     checked.demand(force)?;
     let maker = Maker { by: name(context)?, origin: Origin::Rollback(to), reason };
     put_in_force(context, &checked, &maker, None).await
@@ -106,6 +109,9 @@ async fn put_in_force(
     maker: &Maker,
     from: Option<&str>,
 ) -> Result<Answer, Refusal> {
+    // The caller may have lost the right while the change was waiting or being checked.
+    may_change(context)?;
+    checked.offer_compiled();
     let decide = |draft: &mut keyward_state::Draft<'_>| {
         if let Some(id) = from {
             drafts::find(draft, id)?;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
-use keyward_cedar::{Document, Fault, Language, RuleSet};
+use keyward_cedar::{Document, Expansion, Fault, Language, RuleSet};
 use keyward_wire::answer::Answer;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -15,9 +16,11 @@ use crate::core::mounts::MountTable;
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::rules::active::{Active, Loaded};
 use crate::core::rules::change::{self, Edit};
+use crate::core::rules::compiler::{CompilePermit, Queue};
 use crate::core::rules::drafts::Wanted;
-use crate::core::rules::rows::{self, Place, Standing, Text};
+use crate::core::rules::rows::{self, Place, Text};
 use crate::core::rules::schemes::{Misnamed, misnamed};
+use crate::core::rules::{CHANGE_BYTES_MAX, CHANGE_RULES_MAX};
 use crate::faces::input::{Members, invalid};
 
 /// One change as it is sent.
@@ -38,9 +41,13 @@ pub(super) struct Checked {
     pub(super) edits: BTreeMap<String, Edit>,
     /// Who gains and loses; empty where there are errors.
     pub(super) effects: Effects,
+    /// The documents that are written or restored, compiled.
+    documents: BTreeMap<String, (Text, Loaded)>,
     errors: Vec<Value>,
     warnings: Vec<Value>,
     readings: Vec<Value>,
+    /// Held as long as the compiled rules take up memory.
+    _permit: Option<CompilePermit>,
 }
 
 /// Reads the member `changes`.
@@ -66,114 +73,145 @@ pub(super) fn changes(body: Members<'_>) -> Result<Vec<Wanted>, Refusal> {
 }
 
 /// `POST /v1/policies/validate`.
-pub(super) fn validate(context: &Context<'_>) -> Result<Answer, Refusal> {
+pub(super) async fn validate(context: &Context<'_>) -> Result<Answer, Refusal> {
     may_look(context)?;
     let changes = changes(Members::of(context.params.body(), &["changes"])?)?;
-    Ok(Answer::bare(200, &Checked::of(context, &changes)?.told()))
+    let checked = Checked::of(context, &context.worker.app.compiler.validations, changes).await?;
+    Ok(Answer::bare(200, &checked.told()))
 }
 
 impl Checked {
-    /// Looks at a change of the rules in force.
+    /// Checks a change of the rules in force, after the requests that are already in `queue`.
     ///
     /// # Errors
-    /// A row cannot be read. What is wrong with the texts is no error here.
-    pub(super) fn of(context: &Context<'_>, changes: &[Wanted]) -> Result<Self, Refusal> {
-        let tables = context.worker.tables()?;
-        let base = Arc::clone(&tables.rules);
-        let scheme_of = |name: &str| scheme_of(&tables.mounts, name);
-        let (mut edits, mut after) = (BTreeMap::new(), BTreeMap::new());
-        let (mut errors, mut warnings, mut readings) = (Vec::new(), Vec::new(), Vec::new());
-        for wanted in changes {
-            let name = wanted.name().to_owned();
-            let document = match wanted {
-                Wanted::Write(document) => document.clone(),
-                Wanted::Remove(name) if base.documents.contains_key(name) => {
-                    edits.insert(name.clone(), Edit::Remove);
-                    after.insert(name.clone(), None);
-                    continue;
-                }
-                Wanted::Remove(_) => {
-                    errors.push(json!({ "name": name, "text": "there is no such document" }));
-                    continue;
-                }
-            };
-            if document.text.trim().is_empty() {
-                errors.push(json!({ "name": name, "line": 1, "column": 1,
-                    "text": "the document is empty; to take its rules out of force, delete it" }));
-                continue;
-            }
-            let language = document.language;
-            match Text::of(document, base.version + 1, &scheme_of) {
-                Ok((text, rules)) => {
-                    warnings.extend(rules.warnings().iter().map(|warning| placed(&name, warning)));
-                    for reading in rules.readings().iter().filter(|reading| is_path_of_vault(&reading.read_as)) {
-                        let text = format!(
-                            "`{}` names the path of a request: leave `data` out, like secret/prod/*",
-                            reading.given
-                        );
-                        warnings.push(json!({ "name": name, "text": text }));
-                    }
-                    readings.extend(rules.readings().iter().map(|reading| json!(reading)));
-                    let place = Place { version: base.version + 1, at: 0, sha256: change::hash(&text) };
-                    after.insert(name.clone(), Some(Loaded { place, language, rules: Some(Arc::new(rules)) }));
-                    edits.insert(name, Edit::Write(text));
-                }
-                Err(faults) => errors.extend(faults.iter().map(|fault| placed(&name, fault))),
-            }
+    /// The queue is full, or a row cannot be read. Faults of the texts are no error here.
+    pub(super) async fn of(context: &Context<'_>, queue: &Queue, changes: Vec<Wanted>) -> Result<Self, Refusal> {
+        if let Some(error) = over_limit(&changes) {
+            return Ok(Self { errors: vec![error], ..Self::new(&context.worker.tables()?.rules) });
         }
-        Self { base, edits, effects: Effects::default(), errors, warnings, readings }.compare(context, after)
+        let permit = queue.acquire().await?;
+        let tables = context.worker.tables()?;
+        let (mut checked, mounts) = (Self::new(&tables.rules), Arc::clone(&tables.mounts));
+        let compile = move || {
+            changes.into_iter().for_each(|wanted| checked.add(wanted, &mounts));
+            checked
+        };
+        permit.run(compile).await?.compare(context, permit).await
     }
 
-    /// Looks at a way back to an older version.
+    /// Checks a rollback from `base`. The limits on a change do not apply: what was in force can always be restored.
     ///
     /// # Errors
     /// A row cannot be read.
-    pub(super) fn back(context: &Context<'_>, edits: BTreeMap<String, Edit>) -> Result<Self, Refusal> {
-        let keys = context.keys()?;
-        let mut after = BTreeMap::new();
+    pub(super) async fn back(
+        context: &Context<'_>,
+        permit: CompilePermit,
+        base: &Arc<Active>,
+        edits: BTreeMap<String, Edit>,
+    ) -> Result<Self, Refusal> {
+        let mut checked = Self::new(base);
         for (name, edit) in &edits {
-            let loaded = match edit {
-                Edit::Restore(place) => {
-                    let standing = Standing { name: name.clone(), place: place.clone() };
-                    Some(Loaded::read(&mut look::seen(context, &keys), standing)?)
-                }
-                Edit::Write(_) | Edit::Remove => None,
+            let Edit::Restore(place) = edit else { continue };
+            let (text, place) = (rows::text(&mut look::seen(context, &*context.keys()?), place)?, place.clone());
+            let compile = move || {
+                let loaded = Loaded::compile(&text, place);
+                (text, loaded)
             };
-            after.insert(name.clone(), loaded);
+            checked.documents.insert(name.clone(), permit.run(compile).await?);
         }
-        let (errors, warnings, readings) = (Vec::new(), Vec::new(), Vec::new());
-        let base = Arc::clone(&context.worker.tables()?.rules);
-        Self { base, edits, effects: Effects::default(), errors, warnings, readings }.compare(context, after)
+        Self { edits, ..checked }.compare(context, permit).await
     }
 
-    fn compare(mut self, context: &Context<'_>, changes: BTreeMap<String, Option<Loaded>>) -> Result<Self, Refusal> {
-        let names: Vec<String> = changes.keys().cloned().collect();
-        let after = self.base.changed(changes, context.worker.app.config.enforcement.strict);
+    fn new(base: &Arc<Active>) -> Self {
+        Self {
+            base: Arc::clone(base),
+            edits: BTreeMap::new(),
+            effects: Effects::default(),
+            documents: BTreeMap::new(),
+            errors: Vec::new(),
+            warnings: Vec::new(),
+            readings: Vec::new(),
+            _permit: None,
+        }
+    }
+
+    /// Compiles one document of the change.
+    fn add(&mut self, wanted: Wanted, mounts: &MountTable) {
+        let document = match wanted {
+            Wanted::Write(document) => document,
+            Wanted::Remove(name) if self.base.documents.contains_key(&name) => {
+                self.edits.insert(name, Edit::Remove);
+                return;
+            }
+            Wanted::Remove(name) => {
+                self.errors.push(json!({ "name": name, "text": "there is no such document" }));
+                return;
+            }
+        };
+        let (name, language, version) = (document.name.clone(), document.language, self.base.version + 1);
+        if document.text.trim().is_empty() {
+            self.errors.push(json!({ "name": name, "line": 1, "column": 1,
+                "text": "the document is empty; to take its rules out of force, delete it" }));
+            return;
+        }
+        match Text::of(document, version, &|name| scheme_of(mounts, name)) {
+            Ok((text, rules)) => {
+                self.warnings.extend(rules.warnings().iter().map(|warning| placed(&name, warning)));
+                for reading in rules.readings().iter().filter(|reading| is_path_of_vault(&reading.read_as)) {
+                    let text = format!(
+                        "`{}` names the path of a request: leave `data` out, like secret/prod/*",
+                        reading.given
+                    );
+                    self.warnings.push(json!({ "name": name, "text": text }));
+                }
+                self.readings.extend(rules.readings().iter().map(|reading| json!(reading)));
+                let place = Place { version, at: 0, sha256: change::hash(&text) };
+                let loaded = Loaded { place, language, rules: Some(Arc::new(rules)) };
+                self.documents.insert(name.clone(), (text.clone(), loaded));
+                self.edits.insert(name, Edit::Write(text));
+            }
+            Err(faults) => self.errors.extend(faults.iter().map(|fault| placed(&name, fault))),
+        }
+    }
+
+    /// The rules after the change. Adds the errors that only show in the whole set.
+    fn combine(&mut self, strict: bool) -> Active {
+        let loaded = |name: &String| (name.clone(), self.documents.get(name).map(|(_, loaded)| loaded.clone()));
+        let after = self.base.changed(self.edits.keys().map(loaded).collect(), strict);
         for name in after.documents.iter().filter(|(_, document)| document.rules.is_none()).map(|(name, _)| name) {
             self.errors
                 .push(json!({ "name": name, "text": "this release cannot read the document: change or remove it" }));
         }
         let rules: Vec<_> = after.documents.values().filter_map(|document| document.rules.clone()).collect();
         self.errors.extend(RuleSet::clashes(&rules).iter().map(|(name, fault)| placed(name, fault)));
-        let mut texts = Vec::new();
-        if self.errors.is_empty() {
-            let keys = context.keys()?;
+        after
+    }
+
+    async fn compare(mut self, context: &Context<'_>, permit: CompilePermit) -> Result<Self, Refusal> {
+        let strict = context.worker.app.config.enforcement.strict;
+        let (after, mut checked) = permit.run(move || (self.combine(strict), self)).await?;
+        if checked.errors.is_empty() {
+            let names: Vec<_> = checked.edits.keys().map(String::as_str).collect();
+            let texts: Vec<_> = checked.documents.values().map(|(text, _)| text.document.text.as_str()).collect();
+            let deadline = Instant::now() + effects::DURATION_MAX;
+            let effects = effects::between(context, (&checked.base, &after), &names, &texts, deadline).await?;
+            // Last, because a mount may have changed while this request was waiting.
             let tables = context.worker.tables()?;
-            for (name, edit) in &self.edits {
-                let text = match edit {
-                    Edit::Write(text) => text.clone(),
-                    Edit::Restore(place) => rows::text(&mut look::seen(context, &keys), place)?,
-                    Edit::Remove => continue,
-                };
-                let found = misnamed(&text, &|mount| scheme_of(&tables.mounts, mount));
-                self.errors.extend(found.map(|found| other_scheme(name, &text.document.text, &found)));
-                texts.push(text.document.text);
+            for (name, (text, _)) in &checked.documents {
+                let found = misnamed(text, &|mount| scheme_of(&tables.mounts, mount));
+                checked.errors.extend(found.map(|found| other_scheme(name, &text.document.text, &found)));
+            }
+            if checked.errors.is_empty() {
+                checked.warnings.extend(effects.warning().map(|text| json!({ "name": names.first(), "text": text })));
+                checked.effects = effects;
             }
         }
-        if self.errors.is_empty() {
-            self.effects = effects::between(context, &self.base, &after, &names, &texts)?;
-        }
-        Ok(self)
+        Ok(Self { _permit: Some(permit), ..checked })
+    }
+
+    /// Hands the compiled documents to the rules in force, so that this node does not compile them again once they are active.
+    pub(super) fn offer_compiled(&self) {
+        self.base.offer(self.documents.clone());
     }
 
     /// That it can be put in force.
@@ -205,6 +243,25 @@ impl Checked {
             "loses_own": self.effects.loses_own,
         })
     }
+}
+
+/// The error for a change that expands beyond a limit. It names the document with which the limit is passed.
+fn over_limit(changes: &[Wanted]) -> Option<Value> {
+    let mut total = Expansion::default();
+    for wanted in changes {
+        let Wanted::Write(document) = wanted else { continue };
+        total = total.plus(Expansion::of(document));
+        let limit = if total.rules > CHANGE_RULES_MAX {
+            format!("{CHANGE_RULES_MAX} rules, one for each pair of principal and resource")
+        } else if total.bytes > CHANGE_BYTES_MAX {
+            format!("{CHANGE_BYTES_MAX} bytes, with conditions and obligations counted for each rule")
+        } else {
+            continue;
+        };
+        let text = format!("the change expands to more than {limit}: use groups or folders, or make several changes");
+        return Some(json!({ "name": document.name, "text": text }));
+    }
+    None
 }
 
 /// Whether a place begins like the paths of KV version 2 on Vault's API, which no secret does.

@@ -1,12 +1,14 @@
 //! Who gains and who loses by a change of rules: decided before and after it, at the places that its documents name.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use keyward_cedar::Action;
 use keyward_model::secret_uri::{Form, SecretUri, escape};
 use keyward_policy::{Ask, Operation};
 use keyward_state::tree::Tree;
 use serde_json::{Value, json};
+use tokio::task::yield_now;
 
 use super::{look, somebody};
 use crate::core::context::Context;
@@ -25,6 +27,8 @@ const PLACES_MAX: usize = 200;
 const POLICIES_MAX: usize = 50;
 /// Folders of a mount that are looked at.
 const FOLDERS_MAX: usize = 32;
+/// Longest time for a comparison. Each decision may meet every rule, so the counts above do not bound the work.
+pub(super) const DURATION_MAX: Duration = Duration::from_secs(5);
 /// Stands for any secret in a folder.
 const ANY: &str = "any";
 
@@ -35,50 +39,70 @@ pub(super) struct Effects {
     pub(super) gains: Vec<Value>,
     /// The same.
     pub(super) loses: Vec<Value>,
-    /// Whether the caller is among those who lose.
+    /// Whether the caller is among those who lose, or the time ran out before that was known.
     pub(super) loses_own: bool,
+    /// Whether the time ran out.
+    incomplete: bool,
+}
+
+impl Effects {
+    /// The warning for a comparison that is incomplete.
+    pub(super) fn warning(&self) -> Option<String> {
+        let seconds = DURATION_MAX.as_secs();
+        self.incomplete
+            .then(|| format!("the effects are incomplete: the comparison was stopped after {seconds} seconds"))
+    }
 }
 
 /// What the caller, and everybody with one of the ACL policies, gains and loses by the change from one set of rules to the other.
-/// They differ in the documents `names`; `texts` are the new ones.
+/// They differ in the documents `names`; `texts` are the new ones. Yields to other requests after each step, and stops at
+/// `deadline`.
 ///
 /// # Errors
 /// Sealed, or a row cannot be read.
-pub(super) fn between(
+pub(super) async fn between(
     context: &Context<'_>,
-    before: &Active,
-    after: &Active,
-    names: &[String],
-    texts: &[String],
+    rules: (&Active, &Active),
+    names: &[&str],
+    texts: &[&str],
+    deadline: Instant,
 ) -> Result<Effects, Refusal> {
     let tables = context.worker.tables()?;
     let mut effects = Effects::default();
-    let places = places(context, before, after, names, texts)?;
-    compare(context, (before, after), "self", context.session()?, (&places, &ACTIONS), &mut effects)?;
-    effects.loses_own = !effects.loses.is_empty();
+    let places = places(context, rules, names, texts).await?;
+    compare(context, rules, ("self", context.session()?), (&places, &ACTIONS), deadline, &mut effects).await?;
+    effects.loses_own = effects.incomplete || !effects.loses.is_empty();
     let mut policies: Vec<&String> = tables.policies.keys().filter(|name| *name != "response-wrapping").collect();
     policies.sort_unstable();
     for name in policies.into_iter().take(POLICIES_MAX) {
+        if effects.incomplete {
+            break;
+        }
         let subject = format!("policy:{name}");
         let session = somebody::named(context, &subject)?;
-        compare(context, (before, after), &subject, &session, (&places, &ACTIONS[..1]), &mut effects)?;
+        compare(context, rules, (&subject, &session), (&places, &ACTIONS[..1]), deadline, &mut effects).await?;
     }
     Ok(effects)
 }
 
 /// Adds what one of them gains and loses.
-fn compare(
+async fn compare(
     context: &Context<'_>,
     (before, after): (&Active, &Active),
-    subject: &str,
-    session: &Session,
+    (subject, session): (&str, &Session),
     (places, actions): (&BTreeSet<String>, &[Action]),
+    deadline: Instant,
     effects: &mut Effects,
 ) -> Result<(), Refusal> {
     let worker = context.worker;
     let (rights, principal, tables) = (worker.rights(session)?, worker.principal(session)?, worker.tables()?);
     for place in places {
         for action in actions.iter().copied() {
+            yield_now().await;
+            if Instant::now() >= deadline {
+                effects.incomplete = true;
+                return Ok(());
+            }
             let Some(secret) = secret(place) else { continue };
             let question = Question::of_uri(&secret, action);
             let ask = Ask { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
@@ -102,12 +126,11 @@ fn compare(
 }
 
 /// The URIs of all mounts, and those that the documents name.
-fn places(
+async fn places(
     context: &Context<'_>,
-    before: &Active,
-    after: &Active,
-    names: &[String],
-    texts: &[String],
+    (before, after): (&Active, &Active),
+    names: &[&str],
+    texts: &[&str],
 ) -> Result<BTreeSet<String>, Refusal> {
     let (tables, keys, rights) = (context.worker.tables()?, context.keys()?, context.rights()?);
     let mounts = tables.mounts.iter().filter(|mount| mount.has_secrets());
@@ -129,7 +152,8 @@ fn places(
         places.insert(root);
     }
     texts.iter().for_each(|text| add(&mut places, text));
-    for name in names {
+    for &name in names {
+        yield_now().await;
         if let Some(document) = before.documents.get(name) {
             add(&mut places, &rows::text(&mut look::seen(context, &keys), &document.place)?.document.text);
         }
@@ -142,14 +166,21 @@ fn places(
 
 /// Adds the URIs in a text.
 fn add(places: &mut BTreeSet<String>, text: &str) {
+    let mut end = 0;
     for (at, _) in text.match_indices("://") {
+        if places.len() >= PLACES_MAX {
+            return;
+        }
+        // Within the URI before: to search its end once more would take quadratic time.
+        if at < end {
+            continue;
+        }
         let before = text.get(..at).unwrap_or_default();
         let scheme = before.rfind(|c: char| !c.is_ascii_alphanumeric() && c != '+').map_or(0, |end| end + 1);
         let rest = text.get(scheme..).unwrap_or_default();
         let uri = rest.split(|c: char| c == '"' || c.is_whitespace()).next().unwrap_or_default();
-        if places.len() < PLACES_MAX {
-            places.insert(uri.trim_end_matches('*').to_owned());
-        }
+        end = scheme + uri.len();
+        places.insert(uri.trim_end_matches('*').to_owned());
     }
 }
 

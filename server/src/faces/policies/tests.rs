@@ -242,3 +242,19 @@ fn folders_are_named_to_who_may_list_them() {
         }
     });
 }
+
+#[test]
+fn other_requests_are_served_while_rules_wait_to_be_compiled() {
+    on_a_node(async |worker, _| {
+        let changes = json!([deny("no-prod", "prod/*")]);
+        let busy = worker.app.compiler.validations.acquire().await.unwrap();
+        let others = async {
+            root(worker, 200, "GET", "sys/health", Value::Null).await;
+            assert_eq!(activate(worker, changes.clone(), false).await.0, 200);
+            drop(busy);
+        };
+        let validation = root(worker, 200, "POST", "policies/validate", json!({ "changes": changes }));
+        let (answer, ()) = tokio::join!(biased; validation, others);
+        assert_eq!(answer["base_version"], "pv_1", "it ran after the activation");
+    });
+}
