@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
+#[path = "agent/lending.rs"]
+mod lending;
 #[path = "agent/logins.rs"]
 mod logins;
 #[path = "agent/socket.rs"]

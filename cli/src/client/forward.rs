@@ -45,7 +45,9 @@ impl Client {
         timeout: Option<Duration>,
     ) -> Result<Response, CliError> {
         let mut url = self.base.clone();
-        url.set_path(&format!("{}{}", self.base.path().trim_end_matches('/'), head.uri.path()));
+        // `set_path` turns a backslash into a slash, and the server would get another path than the one that was checked.
+        let path = head.uri.path().replace('\\', "%5C");
+        url.set_path(&format!("{}{path}", self.base.path().trim_end_matches('/')));
         url.set_query(head.uri.query());
         let mut request = self.http.request(head.method.clone(), url).headers(headers).body(body);
         if let Some(timeout) = timeout {

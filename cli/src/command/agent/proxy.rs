@@ -1,10 +1,13 @@
 //! The local socket: requests go on to the server, with the agent's token if the configuration lends it.
 //!
-//! Reading order: `listener` (sockets), `request` (one request), `cache` (answers for an outage), `recheck` (takes them back).
+//! Reading order: `listener` (sockets), `request` (one request), `redact` (keeps the lent token out of responses), `cache` (answers
+//! for an outage), `recheck` (takes them back).
 
 mod listener;
 
 mod request;
+
+mod redact;
 
 mod cache;
 

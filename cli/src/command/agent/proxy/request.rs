@@ -13,13 +13,13 @@ use hyper::body::{Frame, Incoming};
 use hyper::header::{HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use keyward_model::Secret;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use super::cache::{ANSWER_BYTES_MAX, Key, Ticket};
-use super::{Lending, Proxy};
+use super::{Lending, Proxy, redact};
 use crate::command::agent::cause;
 use crate::command::agent::state::{Change, lock};
 use crate::command::agent::time::now;
@@ -45,6 +45,8 @@ const NOT_PASSED: [&str; 13] = [
     "upgrade",
     "x-forwarded-for",
 ];
+
+const UNCHECKED: &str = "the server's response may hold the agent's token, and is too long or has an unknown form";
 
 type Response = hyper::Response<UnsyncBoxBody<Bytes, io::Error>>;
 
@@ -91,6 +93,13 @@ impl Proxy {
         let mut headers = passed(&head.headers);
         let has_token = text(&headers, "x-vault-token").is_some() || headers.contains_key("authorization");
         let is_lent = self.lending == Lending::Always || (self.lending == Lending::IfNone && !has_token);
+        let shows_token = is_lent && redact::returns_own_token(&headers, path);
+        if shows_token && redact::asks_for_wrapping(&headers) {
+            return refusal(403, "a wrapped response would hold the agent's token: send no `X-Vault-Wrap-TTL`");
+        }
+        if is_lent && head.method == Method::TRACE {
+            return refusal(405, "the response to TRACE would hold the agent's token: use another method");
+        }
         if is_lent {
             let token = self.state.token_within(PATIENCE);
             let Some(mut value) = token.and_then(|token| HeaderValue::from_str(token.secret.expose()).ok()) else {
@@ -103,9 +112,9 @@ impl Proxy {
         let bearer = || text(&headers, "authorization")?.strip_prefix("Bearer ");
         let token = Secret::new(text(&headers, "x-vault-token").or_else(bearer).unwrap_or_default().to_owned());
         let asked = now();
-        let key = Key::of(head, path, &headers).filter(|_| body.is_empty());
+        let key = Key::of(head, path, &headers).filter(|_| body.is_empty() && !shows_token);
         let ticket = key.and_then(|key| self.state.with_cache(|cache| cache.begin(&token, key, asked)).flatten());
-        Exchange { proxy: self, head, path, token, is_lent, ticket, asked }.run(headers, body)
+        Exchange { proxy: self, head, path, token, is_lent, shows_token, ticket, asked }.run(headers, body)
     }
 }
 
@@ -116,6 +125,8 @@ struct Exchange<'a> {
     path: &'a str,
     token: Secret<String>,
     is_lent: bool,
+    /// The token is lent, and the server's response has it.
+    shows_token: bool,
     /// Its place in the cache, if it may have one.
     ticket: Option<Ticket>,
     asked: Duration,
@@ -132,7 +143,11 @@ impl Exchange<'_> {
             Ok(upstream) => upstream,
             Err(error) => return self.stale().unwrap_or_else(|| refusal(502, &cause(&error))),
         };
-        let (status, headers) = (upstream.status(), passed(upstream.headers()));
+        let (status, mut headers) = (upstream.status(), passed(upstream.headers()));
+        if self.is_lent {
+            redact::headers(&mut headers, &self.token);
+        }
+        let may_hold_token = self.shows_token || (self.is_lent && !status.is_success());
         if !matches!(status.as_u16(), 200 | 502..=504) {
             self.withdraw();
         }
@@ -143,9 +158,15 @@ impl Exchange<'_> {
         }
         if is_stream || start.len() > ANSWER_BYTES_MAX {
             self.learn(status, &Value::Null, &[]);
+            if may_hold_token {
+                return self.stale().unwrap_or_else(|| refusal(502, UNCHECKED));
+            }
             return respond(status, headers, stream(io::Cursor::new(start).chain(upstream)));
         }
-        let mut json: Value = serde_json::from_slice(&start).unwrap_or_default();
+        if self.is_lent && !status.is_success() {
+            start = redact::error(start, &self.token);
+        }
+        let json: Value = serde_json::from_slice(&start).unwrap_or_default();
         // Sealing is how an operator stops all access.
         if status == 503 && json["errors"].to_string().contains("sealed") {
             state.with_cache(|cache| cache.forget(&Change::All));
@@ -154,14 +175,9 @@ impl Exchange<'_> {
             return self.stale().unwrap_or_else(|| respond(status, headers, full(start)));
         }
         self.learn(status, &json, &start);
-        // The token is lent, not given away.
-        for pointer in
-            ["/data/id", "/auth/client_token"].iter().filter(|_| self.is_lent && self.path.starts_with("auth/"))
-        {
-            if let Some(own) = json.pointer_mut(pointer).filter(|found| *found == self.token.expose()) {
-                *own = "".into();
-                start = json.to_string().into_bytes();
-            }
+        if self.shows_token && status.is_success() && !start.is_empty() {
+            let Some(redacted) = redact::token_response(json, &self.token) else { return refusal(502, UNCHECKED) };
+            start = redacted;
         }
         respond(status, headers, full(start))
     }
