@@ -18,6 +18,8 @@ mod explain;
 
 mod words;
 
+mod time;
+
 mod index;
 
 mod case;
