@@ -2,16 +2,15 @@
 
 use std::cell::RefCell;
 
-use keyward_model::event::{EventKind, Ulid};
+use keyward_model::event::EventKind;
 use keyward_model::{Table, Timestamp};
 use keyward_policy::grant::{Grant, Holder};
 use keyward_state::error::storage;
 
-use super::rows;
+use super::{audit, rows};
 use crate::core::app::Worker;
 use crate::core::context::Context;
 use crate::core::record::Facts;
-use crate::core::references;
 use crate::core::refusal::Refusal;
 
 /// Rows that one command removes or changes at most.
@@ -20,8 +19,6 @@ pub const ROWS_MAX: usize = 256;
 /// Which grants are meant. What is said must hold, and at least one thing is.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Selector {
-    /// This one.
-    pub id: Option<Ulid>,
     /// Those of this holder.
     pub holder: Option<Holder>,
     /// Those whose URI begins so.
@@ -38,8 +35,7 @@ impl Selector {
     /// Whether a grant is meant.
     pub fn means(&self, grant: &Grant) -> bool {
         let is = |wanted: &Option<String>, has: &Option<String>| wanted.is_none() || wanted == has;
-        self.id.is_none_or(|id| id == grant.id)
-            && self.holder.is_none_or(|holder| holder == grant.holder)
+        self.holder.is_none_or(|holder| holder == grant.holder)
             && self.prefix.as_ref().is_none_or(|prefix| grant.uri.starts_with(prefix))
             && is(&self.jkt, &grant.jkt)
             && is(&self.workflow_run, &grant.workflow_run)
@@ -47,43 +43,53 @@ impl Selector {
     }
 }
 
-/// Revokes the grants that are meant, in commands of bounded size, and says how many those were.
+/// Revokes the grants that a selector means, in commands of bounded size, and returns their number. It reads all grants of the
+/// selector's holder, or all grants if it names none.
 ///
 /// # Errors
 /// Those of [`Context::write_piece`]. What was revoked by then stays revoked.
 pub async fn revoke(context: &Context<'_>, selector: &Selector) -> Result<u64, Refusal> {
     let (mut after, mut revoked) = (None, 0);
     loop {
-        let (found, last) = context.worker.grants_of(selector.holder.as_ref(), after.as_deref(), ROWS_MAX)?;
+        let (found, next) = context.worker.grants_of(selector.holder.as_ref(), after.as_deref(), ROWS_MAX)?;
         let meant: Vec<_> = found.into_iter().filter(|(_, grant)| selector.means(grant)).map(|(key, _)| key).collect();
         if !meant.is_empty() {
-            revoked += context
-                .write_piece(|draft| {
-                    let mut revoked = 0;
-                    for key in &meant {
-                        let Some(mut grant) = rows::get(draft, key)? else { continue };
-                        if grant.revoke(draft.now()) {
-                            rows::put(draft, key, &grant)?;
-                            let mut facts = context.facts().borrow().clone();
-                            facts.tell_secret(references::of_uri(&*context.keys()?, &grant.uri));
-                            facts.tell_grant(&grant);
-                            if revoked == 0 {
-                                context.note(|own| own.tell_as(facts));
-                            } else {
-                                context.also(draft, facts)?;
-                            }
-                            revoked += 1;
-                        }
-                    }
-                    Ok(revoked)
-                })
-                .await?;
+            revoked += revoke_rows(context, &meant).await?;
         }
-        if last.is_none() || selector.id.is_some() && revoked > 0 {
+        if next.is_none() {
             return Ok(revoked);
         }
-        after = last;
+        after = next;
+        // A page without a match awaits nothing, and the scan would block the worker's other requests.
+        tokio::task::yield_now().await;
     }
+}
+
+/// Revokes the grants with these row keys in one command, with a record for each, and returns how many had not ended yet.
+///
+/// # Errors
+/// Those of [`Context::write_piece`].
+pub async fn revoke_rows(context: &Context<'_>, row_keys: &[[u8; 32]]) -> Result<u64, Refusal> {
+    let (keys, request) = (context.keys()?, context.facts().borrow().clone());
+    context
+        .write_piece(|draft| {
+            let mut revoked = 0;
+            for key in row_keys {
+                let Some(mut grant) = rows::get(draft, key)? else { continue };
+                if grant.revoke(draft.now()) {
+                    rows::put(draft, key, &grant)?;
+                    let facts = audit::revocation(&request, &keys, &grant);
+                    if revoked == 0 {
+                        context.note(|own| own.tell_as(facts));
+                    } else {
+                        context.also(draft, facts)?;
+                    }
+                    revoked += 1;
+                }
+            }
+            Ok(revoked)
+        })
+        .await
 }
 
 /// Removes the rows of grants that ended long enough ago, in one command, and says how many: 0 when nothing is due, or while sealed.

@@ -9,10 +9,11 @@ use keyward_policy::grant::{Bounds, Grant, Revalidate};
 use keyward_state::Draft;
 
 use super::handle::{self, Handle};
-use super::{FORMAT, rows};
+use super::{FORMAT, audit, rows};
 use crate::config::{GRANT_TTL_S_MAX, GRANT_USES_MAX};
 use crate::core::context::Context;
-use crate::core::decision::{Question, Ruling};
+use crate::core::decision::{Outcome, Question, Ruling};
+use crate::core::record::Facts;
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::{formats, references};
 use crate::tls::client;
@@ -55,6 +56,8 @@ pub struct Judged {
     grant: Grant,
     ttl_s: u32,
     ruling: Ruling,
+    /// Its audit record.
+    facts: Facts,
 }
 
 /// A grant that was written.
@@ -68,26 +71,20 @@ pub struct Issued {
     pub ruling: Ruling,
 }
 
-/// Decides whether the caller gets what it wants, and within which bounds.
+/// Decides whether the caller gets what it wants, and within which bounds. The secret, the purpose and the decision go into
+/// `facts`, the audit record of this one grant or of its refusal.
 ///
 /// # Errors
 /// [`Refusal::Denied`]; the mount is none of the caller's.
-pub fn judge(context: &Context<'_>, wanted: Wanted) -> Result<Judged, Refusal> {
+pub fn judge(context: &Context<'_>, wanted: Wanted, facts: &mut Facts) -> Result<Judged, Refusal> {
     let (session, enforcement) = (context.session()?, &context.worker.app.config.enforcement);
-    let question = Question {
-        purpose: wanted.purpose.as_deref(),
-        sender: context.permit.sender().proof(),
-        ..Question::of_uri(&wanted.uri, wanted.action)
-    };
-    let references = references::of_uri(&*context.keys()?, &wanted.uri.to_string());
-    context.note(|facts| {
-        facts.tell_secret(references);
-        facts.details.get_or_insert_default().purpose_of_use = wanted.purpose.clone().map(Cow::Owned);
-    });
-    let ruling = context.worker.rule(session, context.request, &question)?;
-    if !ruling.is_allowed() && context.facts().borrow().refused.is_none() {
-        let refused = context.worker.note_refused(session, context.request, None, Some(&question));
-        context.note(|facts| facts.refused = Some(refused));
+    facts.tell_secret(references::of_uri(&*context.keys()?, &wanted.uri.to_string()));
+    facts.action = Some(wanted.action.name());
+    facts.details.get_or_insert_default().purpose_of_use = wanted.purpose.clone().map(Cow::Owned);
+    let ruling = decide(context, &wanted)?;
+    facts.details.get_or_insert_default().decision_id = Some(Cow::Owned(ruling.id()));
+    if let Some(decision) = &ruling.rules {
+        facts.tell_decision(decision, ruling.rules_version, ruling.id());
     }
     let ruling = ruling.demand()?;
     let terms = ruling.terms().unwrap_or_default();
@@ -122,41 +119,77 @@ pub fn judge(context: &Context<'_>, wanted: Wanted) -> Result<Judged, Refusal> {
         workflow_node: wanted.workflow_node,
         revoked: false,
     };
-    Ok(Judged { grant, ttl_s, ruling })
+    Ok(Judged { grant, ttl_s, ruling, facts: facts.clone() })
+}
+
+/// Asks what a plain read asks. The first refusal of a request is remembered for `authz explain`.
+fn decide(context: &Context<'_>, wanted: &Wanted) -> Result<Ruling, Refusal> {
+    let (worker, session, request) = (context.worker, context.session()?, context.request);
+    let mut question = Question {
+        purpose: wanted.purpose.as_deref(),
+        sender: context.permit.sender().proof(),
+        ..Question::of_uri(&wanted.uri, wanted.action)
+    };
+    let mut ruling = worker.rule(session, request, &question)?;
+    if ruling.outcome == Outcome::OtherMount {
+        // Whether the scheme fits shows whether the mount exists, so only a caller with rights on the path is told.
+        let on_path = Question { scheme: None, ..question.clone() };
+        let ruling_on_path = worker.rule(session, request, &on_path)?;
+        if !ruling_on_path.is_allowed() {
+            (question, ruling) = (on_path, ruling_on_path);
+        }
+    }
+    if !ruling.is_allowed() && context.facts().borrow().refused.is_none() {
+        let refused = worker.note_refused(session, request, None, Some(&question));
+        context.note(|facts| facts.refused = Some(refused));
+    }
+    Ok(ruling)
 }
 
 /// Writes grants that were decided, all in one command. `jti` is an id of the caller's that no other grant of theirs may have had.
+/// `renews` is the row key of a grant that the same command revokes.
 ///
 /// # Errors
-/// [`Problem::JTI_REPLAYED`], and those of [`Context::write`].
-pub async fn write(context: &Context<'_>, judged: Vec<Judged>, jti: Option<&str>) -> Result<Vec<Issued>, Refusal> {
+/// [`Problem::JTI_REPLAYED`], [`Problem::GRANT_NOT_RENEWABLE`], and those of [`Context::write`].
+pub async fn write(
+    context: &Context<'_>,
+    judged: Vec<Judged>,
+    jti: Option<&str>,
+    renews: Option<&[u8; 32]>,
+) -> Result<Vec<Issued>, Refusal> {
     let (session, entropy) = (context.session()?, context.worker.app.barrier.entropy());
     let ends = session.token.expires;
     let handles: Vec<Handle> = judged.iter().map(|_| Handle::fresh(entropy)).collect();
-    let own = context.facts().borrow().clone();
+    let (keys, request) = (context.keys()?, context.facts().borrow().clone());
     let grants = context
         .write(|draft| {
             formats::demand(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
             let mut written = Vec::with_capacity(judged.len());
-            for (at, (judged, handle)) in judged.iter().zip(&handles).enumerate() {
+            for (judged, handle) in judged.iter().zip(&handles) {
                 let key = handle.key();
                 let (issued, mut expires) = (draft.now(), draft.now().plus_seconds(i64::from(judged.ttl_s)));
                 // It does not outlive the token that it was made with.
                 expires = ends.map_or(expires, |end| end.min(expires));
                 let grant = Grant { id: handle::id_of(&key, issued), issued, expires, ..judged.grant.clone() };
                 rows::put(draft, &key, &grant)?;
-                let mut facts = own.clone();
-                facts.tell_secret(references::of_uri(&*context.keys()?, &grant.uri));
-                facts.tell_grant(&grant);
-                if at == 0 {
-                    context.note(|own| own.tell_as(facts))
-                } else {
-                    context.also(draft, facts)?
-                }
                 written.push(grant);
             }
             if let (Some(jti), Some(first)) = (jti, written.first()) {
                 once(draft, jti, first)?;
+            }
+            let revoked = renews.map(|key| revoke_renewed(draft, key)).transpose()?.flatten();
+            // Last, so that the record of a refusal names no grant that was never issued.
+            for (at, (judged, grant)) in judged.iter().zip(&written).enumerate() {
+                let mut facts = judged.facts.clone();
+                facts.tell_grant(grant);
+                if at == 0 {
+                    context.note(|own| own.tell_as(facts));
+                } else {
+                    context.also(draft, facts)?;
+                }
+            }
+            if let Some(grant) = &revoked {
+                context.also(draft, audit::revocation(&request, &keys, grant))?;
             }
             Ok(written)
         })
@@ -169,6 +202,18 @@ pub async fn write(context: &Context<'_>, judged: Vec<Judged>, jti: Option<&str>
         .zip(rulings)
         .map(|((handle, grant), ruling)| Issued { handle, grant, ruling })
         .collect())
+}
+
+/// Revokes the grant that a renewal replaces, and returns it unless it had expired.
+fn revoke_renewed(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refusal> {
+    // Another renewal or a revocation may have come first.
+    let grant = rows::get(draft, key)?.filter(|grant| !grant.revoked);
+    let mut grant = grant.ok_or(Refusal::Problem(Problem::GRANT_NOT_RENEWABLE))?;
+    if !grant.revoke(draft.now()) {
+        return Ok(None);
+    }
+    rows::put(draft, key, &grant)?;
+    Ok(Some(grant))
 }
 
 /// An id of the caller's makes one grant, or one batch, as long as that is known.

@@ -1,14 +1,19 @@
 //! Grants: decisions that callers carry, for one secret, one purpose, a number of uses and one sender.
 //!
 //! What a grant is and what becomes of it is in [`keyward_policy::grant`]; here are its row, its handle, and what a request does
-//! that presents one. Reading order: [`handle`], [`rows`], [`inputs`] (what a decision was made by), [`issue`], [`present`] (a
-//! grant covers a request), [`settle`] (what is written before the request goes on), [`end`], [`counts`].
+//! that presents one. Reading order: [`handle`], [`rows`], [`inputs`] (the tables that decide), [`cache`] (the last decision),
+//! [`audit`], [`issue`], [`present`] (a grant covers a request), [`settle`] (what is written before the request goes on), [`end`],
+//! [`counts`].
 
 pub mod handle;
 
 pub mod rows;
 
 pub mod inputs;
+
+pub mod cache;
+
+pub mod audit;
 
 pub mod issue;
 

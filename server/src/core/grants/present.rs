@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use keyward_cedar::{Action, Attributes};
+use keyward_cedar::Action;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
-use keyward_policy::grant::{Bounds, Standing};
+use keyward_policy::grant::{Bounds, Grant, Standing};
 
+use super::cache::{CacheKey, CachedDecision};
 use super::counts::Counts;
 use super::handle::Handle;
-use super::inputs::{Decided, Inputs};
+use super::inputs::Inputs;
 use super::{OpenedGrant, issue, rows};
 use crate::core::app::Worker;
-use crate::core::decision::Question;
+use crate::core::decision::{Question, Ruling};
 use crate::core::endpoint::Wanted;
 use crate::core::idempotency::Mark;
 use crate::core::refusal::{Problem, Refusal};
@@ -92,19 +93,12 @@ impl Worker {
         if elsewhere(&grant.workflow_run, WORKFLOW_RUN) || elsewhere(&grant.workflow_node, WORKFLOW_NODE) {
             return refuse(Problem::GRANT_CONTEXT_MISMATCH);
         }
-        let inputs = Inputs::now(barrier.generations());
-        let decided = Decided { at: now, token: session.key, inputs, secret: self.seen_of_secret(session, wanted)? };
+        let key = CacheKey::of(self, request, session, sender, grant)?;
+        let (inputs, cached) = (key.inputs, opened.decided.load_full());
         let mut bounds = None;
-        if !opened.decided.load().as_ref().is_some_and(|before| before.holds(&decided, grant.revalidate)) {
+        if !cached.as_ref().is_some_and(|cached| cached.covers(&key, now, grant.revalidate)) {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
-            // The decision is kept for later uses, so it counts only what each of them must prove.
-            let sender = if grant.jkt.is_some() || grant.x5t.is_some() { sender } else { &Sender::Unbound };
-            let question = Question {
-                purpose: grant.purpose.as_deref(),
-                sender: sender.proof(),
-                ..Question::of_uri(&uri, Action::Read)
-            };
-            let ruling = self.rule(session, request, &question)?;
+            let ruling = self.decide_use(request, session, sender, grant, &uri)?;
             if !ruling.is_allowed() && session.key != grant.made_with {
                 return Err(Refusal::Denied); // it stays good for the others
             }
@@ -113,7 +107,11 @@ impl Worker {
             }
             let found = issue::bounds(&ruling.terms().unwrap_or_default());
             bounds = Some(found).filter(|bounds| grant.exceeds(bounds));
-            opened.decided.store(Some(Arc::new(decided)));
+            // A cache hit would skip new bounds that are not written yet, and a counted use drops the cache with its row.
+            if bounds.is_none() && grant.max_uses.is_none() {
+                let decision = CachedDecision::new(self, session, &uri, key, now, cached.as_deref())?;
+                opened.decided.store(Some(Arc::new(decision)));
+            }
         }
         if standing == Standing::Exhausted {
             // Maybe this very request took the last use, when it came before.
@@ -137,16 +135,26 @@ impl Worker {
         found.is_some_and(|found| found.grant.max_uses.is_some())
     }
 
-    /// What rules look at of a secret; `None` where there are none for this caller.
-    fn seen_of_secret(&self, session: &Session, wanted: &Wanted<'_>) -> Result<Option<Attributes>, Refusal> {
-        if self.rights(session)?.others().is_none() {
-            return Ok(None);
+    /// Decides one use of `grant` as a plain read of its secret is decided.
+    fn decide_use(
+        &self,
+        request: &Request,
+        session: &Session,
+        sender: &Sender,
+        grant: &Grant,
+        uri: &SecretUri,
+    ) -> Result<Ruling, Refusal> {
+        let decide = |sender: &Sender| {
+            let (purpose, sender) = (grant.purpose.as_deref(), sender.proof());
+            self.rule(session, request, &Question { purpose, sender, ..Question::of_uri(uri, Action::Read) })
+        };
+        let ruling = decide(sender)?;
+        let is_bound = grant.jkt.is_some() || grant.x5t.is_some();
+        // An unbound grant does not meet a rule that demands a binding, even if this request has a client certificate.
+        if ruling.is_allowed() && !is_bound && !matches!(sender, Sender::Unbound) {
+            return decide(&Sender::Unbound);
         }
-        let uri = SecretUri::parse(&wanted.uri, Form::Secret)?;
-        let tables = self.tables()?;
-        let mount = tables.mounts.get(&format!("{}/", uri.mount()));
-        let of = mount.and_then(|mount| Some((mount, mount.engine?.attributes?)));
-        of.map(|(mount, of)| of(self, mount, &uri.stored_path())).transpose()
+        Ok(ruling)
     }
 }
 

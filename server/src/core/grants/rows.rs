@@ -10,8 +10,8 @@ use keyward_state::draft::open;
 use keyward_state::error::storage;
 use keyward_state::{Columns, Draft};
 
+use super::cache::CachedDecision;
 use super::handle;
-use super::inputs::Decided;
 use crate::core::app::Worker;
 use crate::core::refusal::Refusal;
 use crate::core::token::Session;
@@ -26,11 +26,11 @@ pub struct OpenedGrant {
     pub key: [u8; 32],
     /// As its row has it.
     pub grant: Grant,
-    /// When this process last decided about it, and by what.
-    pub decided: ArcSwapOption<Decided>,
+    /// The last decision of this process that permitted a use.
+    pub decided: ArcSwapOption<CachedDecision>,
 }
 
-/// Grants with the keys of their rows, and the last key that was looked at.
+/// Grants with the keys of their rows, and the key after which the next page begins, if there may be one.
 pub type Page = (Vec<([u8; 32], Grant)>, Option<Vec<u8>>);
 
 /// Whose the grants are that a session makes.
@@ -108,8 +108,8 @@ impl Worker {
         Ok(None)
     }
 
-    /// All grants of one holder, or the next of all after `after`: at most `limit` rows are looked at. The second part is the
-    /// last key that was seen.
+    /// A page of the grants of one holder, or of all holders, after the key `after`. It reads at most `limit` rows, and has
+    /// fewer grants where some of those are rows of a `jti`.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
@@ -120,7 +120,7 @@ impl Worker {
             None => reader.scan(Table::Grants, after, limit),
         };
         let rows = rows.map_err(storage)?;
-        let last = rows.last().map(|row| row.key.clone());
+        let last = rows.last().filter(|_| rows.len() >= limit).map(|row| row.key.clone());
         let grants = rows.iter().filter(|row| !row.group.is_empty()).filter_map(|row| {
             let key = <[u8; 32]>::try_from(row.key.as_slice()).ok()?;
             let opened = open(&keys, Table::Grants, row).map_err(Refusal::from);

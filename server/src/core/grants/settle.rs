@@ -10,9 +10,10 @@ use keyward_policy::grant::Grant;
 
 use super::present::Owed;
 use super::present::ended;
-use super::{Presented, rows};
+use super::{Presented, audit, rows};
 use crate::core::context::Context;
 use crate::core::endpoint::Wanted;
+use crate::core::record::Facts;
 use crate::core::refusal::{Problem, Refusal};
 
 /// How often a use is decided anew because what decides keeps changing.
@@ -35,11 +36,15 @@ pub async fn settle(context: &Context<'_>, presented: &Presented, wanted: &Wante
                 return Ok(opened.grant.clone());
             }
             Owed::Drift => {
-                change(context, &presented, EventKind::BindingDrift, |grant, now| grant.drift(now)).await?;
+                context.note(|facts| facts.tell_grant(&opened.grant));
+                let facts = Facts { kind: EventKind::BindingDrift, ..context.facts().borrow().clone() };
+                change(context, &presented, facts, |grant, now| grant.drift(now)).await?;
                 return Err(Refusal::Problem(Problem::BINDING_DRIFT));
             }
             Owed::Revocation => {
-                change(context, &presented, EventKind::GrantRevoked, |grant, now| {
+                context.note(|facts| facts.tell_grant(&opened.grant));
+                let facts = audit::revocation(&context.facts().borrow(), &*context.keys()?, &opened.grant);
+                change(context, &presented, facts, |grant, now| {
                     grant.revoke(now);
                 })
                 .await?;
@@ -89,12 +94,9 @@ fn note(context: &Context<'_>, grant: &Grant) {
 async fn change(
     context: &Context<'_>,
     presented: &Presented,
-    kind: EventKind,
+    facts: Facts,
     change: impl Fn(&mut Grant, keyward_model::Timestamp),
 ) -> Result<(), Refusal> {
-    let mut facts = context.facts().borrow().clone();
-    facts.kind = kind;
-    facts.tell_grant(&presented.opened.grant);
     let key = &presented.opened.key;
     let facts = RefCell::new(facts);
     let written = context.worker.write(&facts, |draft| {

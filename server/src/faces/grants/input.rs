@@ -113,8 +113,13 @@ pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<
     }
 }
 
-/// Which grants are to be revoked, and whether those of everybody are meant.
-pub(super) fn selector(context: &Context<'_>, body: Members<'_>) -> Result<(Selector, bool), Refusal> {
+/// Which grants are to be revoked, and whether those of everybody are meant. `administers` says whether the caller may revoke
+/// those of others.
+pub(super) fn selector(
+    context: &Context<'_>,
+    body: Members<'_>,
+    administers: bool,
+) -> Result<(Selector, bool), Refusal> {
     const KNOWN: [&str; 6] =
         ["subject", "resource_prefix", "cnf_jkt", "workflow_run_id", "policy_version_before", "tenant_all"];
     const WHY: &str = "`selector` must be an object that says which grants are meant";
@@ -135,11 +140,14 @@ pub(super) fn selector(context: &Context<'_>, body: Members<'_>) -> Result<(Sele
         let number = text.strip_prefix("pv_").and_then(|text| text.parse().ok());
         number.ok_or_else(|| invalid("`policy_version_before` must be a version of the rules, like \"pv_42\""))
     });
+    let holder = text("subject")?.map(|subject| match somebody::named(context, &subject) {
+        Ok(session) => Ok(rows::holder(&session)),
+        // Only an administrator learns whether an entity, a user or an auth mount exists.
+        Err(refusal) if !administers && refusal.is_about_an_item() => Err(Refusal::Denied),
+        Err(refusal) => Err(refusal),
+    });
     let selector = Selector {
-        id: None,
-        holder: text("subject")?
-            .map(|subject| Ok::<_, Refusal>(rows::holder(&*somebody::named(context, &subject)?)))
-            .transpose()?,
+        holder: holder.transpose()?,
         prefix: text("resource_prefix")?,
         jkt: text("cnf_jkt")?,
         workflow_run: text("workflow_run_id")?,

@@ -4,7 +4,9 @@ mod input;
 
 mod output;
 
-use keyward_model::event::{EventKind, Ulid};
+use std::borrow::Cow;
+
+use keyward_model::event::{EventKind, EventOutcome, Ulid};
 use keyward_policy::grant::{Grant, Standing};
 use keyward_policy::{Ask, Operation};
 use keyward_wire::answer::Answer;
@@ -12,11 +14,11 @@ use serde_json::json;
 
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Engine, Guard, Stands, Told};
-use crate::core::grants::end::{self, Selector};
+use crate::core::grants::end;
 use crate::core::grants::issue::{self, Uses, Wanted};
-use crate::core::grants::{OpenedGrant, rows};
+use crate::core::grants::{OpenedGrant, audit, rows};
 use crate::core::refusal::{Problem, Refusal};
-use crate::faces::input::{Members, Query, invalid};
+use crate::faces::input::{Members, Query, invalid, purpose};
 
 /// The path that policies name to let somebody see and revoke the grants of others. It needs `sudo`.
 const ADMINISTERED: &str = "sys/authz/grants";
@@ -71,21 +73,38 @@ async fn create(context: &Context<'_>) -> Result<Answer, Refusal> {
     let body = Members::of(context.params.body(), &input::CREATE)?;
     input::check_binding(context, body)?;
     let (wanted, jti) = (input::wanted(context, body, body)?, input::jti(body)?);
-    let judged = issue::judge(context, wanted)?;
-    let issued = issue::write(context, vec![judged], jti.as_deref()).await?;
+    issue_one(context, wanted, jti.as_deref(), None).await
+}
+
+/// Issues one grant, whose record is that of the request. `renews` is the row key of the grant that it replaces.
+async fn issue_one(
+    context: &Context<'_>,
+    wanted: Wanted,
+    jti: Option<&str>,
+    renews: Option<&[u8; 32]>,
+) -> Result<Answer, Refusal> {
+    let mut facts = context.facts().borrow().clone();
+    let judged = issue::judge(context, wanted, &mut facts);
+    context.note(|own| own.tell_as(facts));
+    let issued = issue::write(context, vec![judged?], jti, renews).await?;
     let keys = context.keys()?;
     let issued = issued.first().ok_or_else(|| Refusal::internal("a grant that was written is gone"))?;
     Ok(Answer::bare(201, &output::issued(&keys, issued)))
 }
 
+/// Each item has a record of its own. If the whole batch is refused, the record of the request names no secret.
 async fn batch(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.session()?;
     let body = Members::of(context.params.body(), &input::BATCH)?;
     input::check_binding(context, body)?;
     let (items, jti) = (input::items(context, body)?, input::jti(body)?);
     let (mut judged, mut places, mut denied, mut missing) = (Vec::new(), Vec::new(), Vec::new(), false);
+    let purpose = purpose(body)?;
+    context.note(|facts| facts.details.get_or_insert_default().purpose_of_use = purpose.map(Cow::Owned));
+    let mut denial_records = Vec::new();
     for (index, (wanted, required)) in items.into_iter().enumerate() {
-        match issue::judge(context, wanted) {
+        let mut facts = context.facts().borrow().clone();
+        match issue::judge(context, wanted, &mut facts) {
             Ok(one) => {
                 judged.push(one);
                 places.push(index);
@@ -93,14 +112,19 @@ async fn batch(context: &Context<'_>) -> Result<Answer, Refusal> {
             Err(refusal) if refusal.is_about_an_item() => {
                 missing |= required;
                 denied.push(refusal.of_item(index));
+                denial_records.push(context.worker.record(&facts, EventOutcome::Deny, Some(refusal.parts().code)));
             }
             Err(refusal) => return Err(refusal),
         }
     }
+    // Awaited together, so that they share one flush.
+    for record in denial_records {
+        record.await?;
+    }
     if missing || judged.is_empty() {
         return Err(Refusal::Items(Problem::ACCESS_DENIED, denied));
     }
-    let issued = issue::write(context, judged, jti.as_deref()).await?;
+    let issued = issue::write(context, judged, jti.as_deref(), None).await?;
     let keys = context.keys()?;
     let batch_id = issued.first().and_then(|issued| issued.grant.batch.clone());
     let grants: Vec<_> = places
@@ -140,7 +164,7 @@ fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     let holder = rows::holder(context.session()?);
     let holder = if all { None } else { Some(&holder) };
     let (found, last) = context.worker.grants_of(holder, after.as_deref(), limit)?;
-    let next = last.filter(|_| found.len() >= limit).map(|key| output::next(&key));
+    let next = last.map(|key| output::next(&key));
     let now = context.worker.app.barrier.judged_at();
     let prefix = query.get("prefix").unwrap_or_default();
     let meant = found.iter().filter(|(_, grant)| grant.uri.starts_with(prefix));
@@ -157,16 +181,16 @@ fn show(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
 async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     Query::read(&context.request.query, &[])?;
     let found = named(context, id)?;
-    let selector = Selector { id: Some(found.grant.id), holder: Some(found.grant.holder), ..Selector::default() };
-    end::revoke(context, &selector).await?;
+    end::revoke_rows(context, &[found.key]).await?;
     Ok(Answer::no_content())
 }
 
 async fn revoke(context: &Context<'_>) -> Result<Answer, Refusal> {
     let own = rows::holder(context.session()?);
     let body = Members::of(context.params.body(), &["selector", "reason"])?;
-    let (mut selector, all) = input::selector(context, body)?;
-    if !administers(context)? {
+    let administers = administers(context)?;
+    let (mut selector, all) = input::selector(context, body, administers)?;
+    if !administers {
         if all || selector.holder.is_some_and(|holder| holder != own) {
             return Err(Refusal::Denied);
         }
@@ -198,25 +222,22 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
         workflow_node: grant.workflow_node.clone(),
         batch: None,
     };
-    let judged = issue::judge(context, wanted)?;
-    let issued = issue::write(context, vec![judged], None).await?;
-    // The new one takes its place.
-    let selector = Selector { id: Some(grant.id), holder: Some(grant.holder), ..Selector::default() };
-    end::revoke(context, &selector).await?;
-    let keys = context.keys()?;
-    let issued = issued.first().ok_or_else(|| Refusal::internal("a grant that was written is gone"))?;
-    Ok(Answer::bare(201, &output::issued(&keys, issued)))
+    issue_one(context, wanted, None, Some(&found.key)).await
 }
 
 /// The grant with this id, for its holder and for who administers them. To all others it does not exist.
+/// The record of the request names it.
 fn named(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>, Refusal> {
     let session = context.session()?;
     let id = id.strip_prefix("gr_").and_then(Ulid::parse);
     let found = id.map(|id| context.worker.grant_by_id(id)).transpose()?.flatten();
-    match found {
-        Some(found) if rows::is_holder(session, &found.grant.holder) || administers(context)? => Ok(found),
-        _ => Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)),
-    }
+    let found = match found {
+        Some(found) if rows::is_holder(session, &found.grant.holder) || administers(context)? => found,
+        _ => return Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)),
+    };
+    let keys = context.keys()?;
+    context.note(|facts| audit::name_grant(facts, &keys, &found.grant));
+    Ok(found)
 }
 
 /// Whether the caller may see and revoke the grants of others.

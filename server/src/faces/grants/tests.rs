@@ -1,3 +1,11 @@
+mod audit;
+
+mod decisions;
+
+mod disclosure;
+
+mod scans;
+
 use std::rc::Rc;
 
 use keyward_model::ManualClock;
@@ -40,6 +48,51 @@ async fn reader(worker: &Rc<Worker>, name: &str) -> String {
     assert_eq!(ask(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
     let made = ask(worker, "root", "POST", "auth/token/create", &json!({ "policies": [name] }).to_string()).await;
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+/// A token whose only policy, `app`, has this text.
+async fn token_with(worker: &Rc<Worker>, policy: &str) -> String {
+    let written = ask(worker, "root", "POST", "sys/policies/acl/app", &json!({ "policy": policy }).to_string()).await;
+    assert_eq!(written.0, 204, "{}", written.1);
+    let body = r#"{"policies":["app"],"no_default_policy":true}"#;
+    let made = ask(worker, "root", "POST", "auth/token/create", body).await;
+    made.1["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+/// Activates `text` as the only document of rules.
+async fn activate(worker: &Rc<Worker>, text: &str) {
+    let changes = json!({ "changes": [{ "name": "test", "text": text }] }).to_string();
+    let (status, draft) = ask(worker, "root", "POST", "policies/drafts", &changes).await;
+    assert_eq!(status, 201, "{draft}");
+    let path = format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap());
+    let (status, body) = ask(worker, "root", "POST", &path, r#"{"force":true}"#).await;
+    assert_eq!(status, 200, "{body}");
+}
+
+/// A JSON rule about reads below `secret/prod/` by tokens with the policy `app`.
+fn rule(effect: &str, more: &Value) -> Value {
+    let mut rule = json!({ "id": effect, "effect": effect, "principal": "policy:app", "actions": ["secrets:read"],
+        "resources": ["secret/prod/*"] });
+    rule.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    rule
+}
+
+fn renewable() -> Value {
+    rule("allow", &json!({ "grant": { "renewable": true } }))
+}
+
+async fn issue(worker: &Rc<Worker>, token: &str, more: Value) -> Value {
+    let (status, grant) = make(worker, token, more).await;
+    assert_eq!(status, 201, "{grant}");
+    grant
+}
+
+fn path_of(grant: &Value) -> String {
+    format!("grants/{}", grant["grant_id"].as_str().unwrap())
+}
+
+async fn renew(worker: &Rc<Worker>, token: &str, grant: &Value) -> (u16, Value) {
+    ask(worker, token, "POST", &format!("{}/renew", path_of(grant)), "{}").await
 }
 
 #[test]
