@@ -47,7 +47,7 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 /// The rooms of the server from the bottom to the top, each a folder of `server/src`; those of one line may not know each other.
 /// Below them are the files of that folder, above them all others, which meet in [`TOP`].
-const ROOMS: &[&[&str]] = &[&["peers"], &["core"], &["engines", "auth"], &["cluster"]];
+const ROOMS: &[&[&str]] = &[&["peers"], &["core"], &["secrets"], &["engines", "auth"], &["cluster"]];
 /// Where everything meets.
 const TOP: &[&str] = &["faces", "system", "jobs", "http", "boot", "house", "testing", "lib"];
 /// Lines at which a file surely holds a second noun.
@@ -104,6 +104,53 @@ fn rooms_of_the_server_know_only_those_below_them() {
         }
     }
     assert!(files.len() > 100 && wrong.is_empty(), "arrows that point up: {wrong:#?}");
+}
+
+/// Clippy forbids the methods that open and seal values. It cannot forbid a table, so this test does.
+#[test]
+fn only_the_secret_store_names_the_tables_of_secrets() {
+    // Each pattern, with the files and folders that may have it beside the store.
+    let rules: [(&[&str], &[&str]); 2] = [
+        (
+            &["Table::Secrets", "Table::SecretIds", ".secret(&", "SecretRecord::decode"],
+            &[
+                "engines/kv2.rs",        // declares the table of its engine
+                "core/events/change.rs", // keeps the rows of a command, still encrypted
+                "core/events/place.rs",  // writes a name into a command
+                "backup/manifest.rs",    // counts rows
+                "backup/unpack.rs",      // checks offline that rows decrypt
+            ],
+        ),
+        (
+            &["Table::Entries", "tree::"],
+            &[
+                "auth/",                      // roles and users are entries of their own mounts
+                "core/login/",                // reads those
+                "core/provider/elsewhere.rs", // the settings of an external store
+                "core/token/revoke.rs",       // removes a cubbyhole
+                "engines/kv1.rs",             // declares the table of its engine
+                "backup/manifest.rs",
+            ],
+        ),
+    ];
+    let source = suite::root().join("server/src");
+    let mut files = Vec::new();
+    collect(&source, &mut files);
+    let mut wrong = Vec::new();
+    for path in &files {
+        let inside = path.strip_prefix(&source).unwrap().to_string_lossy().into_owned();
+        if inside.starts_with("secrets/") || inside.contains("tests") {
+            continue;
+        }
+        let text = suite::read(path);
+        let code = text.split("\nmod tests {").next().unwrap();
+        for (patterns, _) in rules.iter().filter(|(_, allowed)| !allowed.iter().any(|place| inside.starts_with(place)))
+        {
+            let found = patterns.iter().filter(|pattern| code.contains(**pattern));
+            wrong.extend(found.map(|pattern| format!("{inside} has `{pattern}`")));
+        }
+    }
+    assert!(files.len() > 100 && wrong.is_empty(), "use SecretStore: {wrong:#?}");
 }
 
 #[test]

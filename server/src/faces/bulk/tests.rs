@@ -82,10 +82,11 @@ fn where_one_is_refused_nothing_is_done() {
         let token = &token(worker, "some", policy).await;
         let mine = set("mine/a", json!({ "x": 1 }), json!(0));
         assert_eq!(batch(worker, token, std::slice::from_ref(&mine), json!({})).await.0, 200);
+        assert_eq!(batch(worker, token, &[set("new/taken", json!({ "x": 1 }), Value::Null)], json!({})).await.0, 200);
         let allowed = [set("mine/b", json!({ "x": 1 }), Value::Null), set("new/c", json!({ "x": 1 }), json!(0))];
         let refused = [
             set("other", json!({ "x": 1 }), json!(0)),
-            set("new/c", json!({ "x": 1 }), Value::Null),
+            set("new/taken", json!({ "x": 1 }), Value::Null),
             json!({ "op": "delete", "uri": uri("other") }),
             json!({ "op": "undelete", "uri": uri("mine/a"), "versions": [1] }),
             json!({ "op": "destroy", "uri": uri("mine/a"), "versions": [1] }),

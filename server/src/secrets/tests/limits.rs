@@ -11,8 +11,8 @@ fn an_atomic_batch_stops_at_the_operation_that_passes_the_size_limit() {
         let body = json!({ "operations": copies, "atomic": true });
         let (status, problem) = call(worker, "root", "POST", "bulk", &body).await;
         assert_eq!(status, 413, "{problem}");
-        // A command takes 16 MiB.
-        assert_eq!(problem["errors"][0]["index"], 5, "{problem}");
+        let fitting = worker.app.barrier.node().command_bytes_max() / (3 << 20);
+        assert_eq!(problem["errors"][0]["index"], fitting, "{problem}");
         assert_eq!(metadata(worker, "copy/0").await, Value::Null);
     });
 }

@@ -14,7 +14,7 @@ use crate::core::app::Worker;
 use crate::core::pep;
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
-use crate::engines::kv2;
+use crate::engines::kv2::ENGINE;
 use crate::peers::rows::{self, NodeRow};
 use crate::testing::{on_a_node, request};
 
@@ -143,7 +143,7 @@ fn what_an_older_release_cannot_read_waits_until_it_is_asked_for() {
         };
         let attributes = |path: &str| {
             let mount = worker.tables().unwrap().mounts.get("secret/").cloned().unwrap();
-            kv2::attributes_at(worker, &mount, path).unwrap()
+            ENGINE.attributes.unwrap()(worker, &mount, path).unwrap()
         };
         // A team is a label, as it was.
         let (status, _, format) = create("plain", 2).await;

@@ -401,6 +401,7 @@ fn changes_are_not_held_back_while_the_store_is_away() {
         write(worker, "m/data/a", "1").await;
         step(worker, "copy").await;
         step(worker, "switch").await;
+        write(worker, "m/data/changed", "so that the store is needed").await;
         assert_eq!(begin(worker, "back").await.0, 200);
         let mut mount = Mount::clone(worker.tables().unwrap().mounts.get("m/").unwrap());
         mount.closed = Some(Closed::Moving);
