@@ -2,6 +2,8 @@
 //!
 //! `cargo bench -p keyward-crypto`
 
+#![expect(clippy::disallowed_methods, reason = "this measures the envelope")]
+
 use std::hint::black_box;
 
 use criterion::{Criterion, criterion_group, criterion_main};

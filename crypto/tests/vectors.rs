@@ -1,5 +1,7 @@
 //! Known answers, and sealed things that must not open: moved, flipped, cut, foreign, of a destroyed key.
 
+#![expect(clippy::disallowed_methods, reason = "these are the tests of the envelope")]
+
 use keyward_crypto::keyring::{row_epoch, wrap_epoch};
 use keyward_crypto::{CryptoError, Keyring, References, RootKey, shamir};
 use keyward_model::{Entropy, Id, Row, Secret, SecretBytes, SeededEntropy, Table, Timestamp};

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`Context::authorization`](crate::core::context::Context::authorization) | the request that the enforcement point permitted |
 //! | [`Authorizer`] | further secrets of a request: bulk items, search results, events |
-//! | [`OperatorAuthorization`] | work on a whole mount: migration, import, upgrade, removal |
+//! | [`OperatorAuthorization`] | work on a whole mount: migration, import, upgrade, removal, `audit/resolve` |
 //!
 //! ```
 //! use keyward_server::core::authorization::{Authorization, Read};
@@ -213,7 +213,7 @@ impl<O> fmt::Debug for Authorization<'_, O> {
     }
 }
 
-/// Authorizes work on all secrets of one mount. An operator starts it with a right on a path below `sys/`, and the server may
+/// Authorizes work on all secrets of one mount. An operator starts it with a right on an operator's path, and the server may
 /// continue it in a job. No value reaches the operator.
 #[derive(Clone, Copy, Debug)]
 pub struct OperatorAuthorization {

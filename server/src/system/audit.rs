@@ -14,14 +14,13 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_policy::Operation;
 use keyward_state::draft::open;
 use keyward_state::error::storage;
-use keyward_state::keys::Keys;
 use keyward_state::tenant::Tenant;
-use keyward_state::tree::Walk;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
 use super::{ASKS, READS};
+use crate::core::authorization::OperatorAuthorization;
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Engine, Stands, Told};
 use crate::core::mounts::Mount;
@@ -29,6 +28,7 @@ use crate::core::record::Facts;
 use crate::core::references;
 use crate::core::refusal::Refusal;
 use crate::core::token::{self, SessionName};
+use crate::secrets::{KV2, SecretStore};
 
 /// Most references and tokens that one request may ask for.
 const NAMES_MAX: usize = 256;
@@ -198,25 +198,26 @@ async fn uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<BTreeMap<
     let tables = context.worker.tables()?;
     tables.policies.keys().for_each(|name| sought.look_at(references::POLICIES, "", name));
     for mount in tables.mounts.iter() {
-        if let Some(table) = mount.engine.and_then(|engine| engine.names) {
-            look_through(context, &keys, mount, Walk::of(mount.id, table), &mut sought).await?;
+        if mount.has_secrets() && mount.is_local() {
+            look_through(context, mount, &mut sought).await?;
         }
     }
     Ok(sought.found)
 }
 
-async fn look_through(
-    context: &Context<'_>,
-    keys: &Keys,
-    mount: &Mount,
-    mut walk: Walk,
-    sought: &mut Sought,
-) -> Result<(), Refusal> {
+async fn look_through(context: &Context<'_>, mount: &Mount, sought: &mut Sought) -> Result<(), Refusal> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the right to `audit/resolve` includes the name behind any reference"
+    )]
+    let operator = OperatorAuthorization::assume(mount.id);
+    let mut walk =
+        if mount.kind == KV2 { SecretStore::walk_records(operator) } else { SecretStore::walk_entries(operator) };
     let mut folder = String::new();
     let scheme = &format!("{}://", mount.scheme());
     sought.look_at(scheme, &mount.path, "");
     while !sought.left.is_empty() {
-        let paths = walk.some(keys, context.reader(), PIECE_ROWS)?;
+        let paths = SecretStore::next_paths(context.worker, &mut walk, PIECE_ROWS)?;
         if paths.is_empty() {
             break;
         }
