@@ -87,6 +87,12 @@ pub(crate) fn permitted(limits: &Limits, parameters: Option<&dyn Parameters>) ->
     good
 }
 
+/// Whether a list that has the lower-case `name` refuses this value.
+pub(crate) fn refuses(limits: &Limits, name: &str, value: &Value) -> bool {
+    limits.denied.0.get(name).is_some_and(|listed| listed.is_empty() || touches(listed, value))
+        || limits.allowed.0.get(name).is_some_and(|listed| !listed.is_empty() && !within(listed, value))
+}
+
 /// The page length that a listing may have under `pagination_limit`: the limit itself when none, `0`, nothing or `max` is
 /// asked for. `None` if more is asked for, or something that is no length.
 pub(crate) fn page(limits: &Limits, limit: u64, parameters: Option<&dyn Parameters>) -> Option<u64> {

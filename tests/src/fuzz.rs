@@ -193,6 +193,7 @@ pub fn log_record(bytes: &[u8]) {
 }
 
 /// Sealed rows, versions and the keyring itself.
+#[expect(clippy::disallowed_methods, reason = "this fuzzes the envelope")]
 pub fn envelope(bytes: &[u8]) {
     let Ground { root, ring } = ground();
     let row = Row { key: b"key".to_vec(), rev: 1, group: Vec::new(), due: None, head: None, body: bytes.to_vec() };
@@ -355,6 +356,7 @@ fn records() -> Vec<Vec<u8>> {
     vec![vec![1; 64], vec![0; 64], [&[16, 0, 0, 0][..], &[7; 60]].concat()]
 }
 
+#[expect(clippy::disallowed_methods, reason = "this fuzzes the envelope")]
 fn envelopes() -> Vec<Vec<u8>> {
     let Ground { root, ring } = ground();
     let entropy = SeededEntropy::new(8);

@@ -110,7 +110,18 @@ fn rooms_of_the_server_know_only_those_below_them() {
 #[test]
 fn only_the_secret_store_names_the_tables_of_secrets() {
     // Each pattern, with the files and folders that may have it beside the store.
-    let rules: [(&[&str], &[&str]); 2] = [
+    let rules: [(&[&str], &[&str]); 6] = [
+        // The clients of external stores and files, which only their providers use.
+        (&["providers::vault", "providers::yaml", "providers::file"], &["engines/store/", "engines/folder.rs"]),
+        // The table of a mount's secrets, by its engine.
+        (&["engine.names", "engine?.names", "?.names"], &["core/mounts.rs", "system/restore/secrets.rs"]),
+        // The look-ups for decisions, by their function pointers.
+        (
+            &["engine?.attributes", "engine.attributes", "endpoint.exists"],
+            &["core/decision.rs", "core/grants/cache.rs", "core/pep/verdict.rs", "core/login.rs", "system/openapi.rs"],
+        ),
+        // No API uses a secret for the caller yet.
+        (&["Reason::Egress"], &["core/authorization/"]),
         (
             &["Table::Secrets", "Table::SecretIds", ".secret(&", "SecretRecord::decode"],
             &[
@@ -122,7 +133,7 @@ fn only_the_secret_store_names_the_tables_of_secrets() {
             ],
         ),
         (
-            &["Table::Entries", "tree::"],
+            &["Table::Entries", "Table::Folders", "tree::"],
             &[
                 "auth/",                      // roles and users are entries of their own mounts
                 "core/login/",                // reads those

@@ -178,7 +178,7 @@ fn conclude(session: &mut Session, step: &str, mount: &str, state: &Value) -> Re
         }
         "back" if is("switched") => {
             session.output.hint(&format!(
-                "nothing was changed; secrets in the way: {more}\nnext: settle them in the store, then keyward migrate switch -back {mount}"
+                "nothing was changed; secrets in the way: {more}\nnext: resolve each conflict, then keyward migrate switch -back {mount}"
             ));
             return Err(CliError::Quiet(DIFFERENT));
         }

@@ -109,6 +109,7 @@ impl<'a> Reader<'a> {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "these are the tests of the keyring")]
 mod tests {
     use keyward_model::SeededEntropy;
     use proptest::prelude::*;

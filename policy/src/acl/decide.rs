@@ -108,6 +108,13 @@ impl Acl {
         verdict
     }
 
+    /// Whether the deciding rule lists the parameter `name` and refuses this value of it. A list that only lacks the name does
+    /// not count.
+    pub fn refuses_parameter(&self, operation: Operation, path: &str, name: &str, value: &serde_json::Value) -> bool {
+        let limits = self.entry(path.trim_start_matches('/'), operation).and_then(|entry| entry.limits.as_ref());
+        limits.is_some_and(|limits| parameters::refuses(limits, name, value))
+    }
+
     /// Whether `key`, found when listing `path` (with its trailing slash), passes `filter`: the caller may read the path that
     /// the filter makes of them, or list it if the key is a folder. Bounds on wrapping and required parameters count there.
     pub fn shows(&self, filter: &KeysFilter, path: &str, key: &str) -> bool {

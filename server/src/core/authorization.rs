@@ -71,6 +71,8 @@ struct Terms {
     by_acl: bool,
     /// `Create` or `Update`, if the caller may do only one of them.
     only: Option<Operation>,
+    /// See [`Authorization::needs_read`].
+    needs_read: bool,
     /// With the path that was listed, which its template refers to.
     keys_filter: Option<Box<(KeysFilter, String)>>,
     /// Of `detailed-metadata/`: whether the ACL rule names that route, and so grants the metadata.
@@ -149,15 +151,14 @@ impl Authorization<'_, Change> {
         self.terms.only.is_some()
     }
 
-    /// Checks `create` against `update`.
-    ///
-    /// # Errors
-    /// [`Refusal::Denied`]: the caller may only create the secret and it exists, or the other way round.
-    pub fn check_existence(&self, exists: bool) -> Result<(), Refusal> {
-        match self.terms.only {
-            Some(only) if exists != (only == Operation::Update) => Err(Refusal::Denied),
-            _ => Ok(()),
-        }
+    /// Whether the caller may create the secret, but not change it.
+    pub fn is_create_only(&self) -> bool {
+        self.terms.only == Some(Operation::Create)
+    }
+
+    /// Whether the change rests on the caller's right to read the present value.
+    pub fn needs_read(&self) -> bool {
+        self.terms.needs_read
     }
 }
 
@@ -177,12 +178,19 @@ impl Authorization<'_, List> {
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
-    pub fn filter_names(&self, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
-        if let Some(((filter, listed), authorizer)) = self.terms.keys_filter.as_deref().zip(self.authorizer) {
-            let rights = authorizer.rights()?;
-            names.retain(|name| rights.show(filter, listed, name));
+    pub async fn filter_names(&self, names: Vec<String>) -> Result<Vec<String>, Refusal> {
+        if self.terms.keys_filter.is_none() {
+            return Ok(names);
         }
-        Ok(names)
+        let mut shown = Vec::with_capacity(names.len());
+        for name in names {
+            if self.shows(&name)? {
+                shown.push(name);
+            }
+            // Rules may be evaluated for each name.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(shown)
     }
 
     /// Whether an ACL policy allows the listing, and not only a rule.

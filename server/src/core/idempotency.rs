@@ -112,9 +112,17 @@ impl Mark {
             return Ok((None, None));
         }
         let Some(mark) = Self::of(request, caller, &*barrier.keyring()?) else { return Ok((None, None)) };
-        let found = barrier.read(worker.reader(), Table::Repeats, mark.key())?;
-        let done = found.map(|opened| mark.judge(&opened, barrier.judged_at())).transpose()?.flatten();
-        Ok((Some(mark), done))
+        Ok((Some(mark), mark.done(worker)?))
+    }
+
+    /// The write that was done under this mark, by the committed state.
+    ///
+    /// # Errors
+    /// As [`Mark::find`].
+    pub fn done(&self, worker: &Worker) -> Result<Option<Box<Done>>, Refusal> {
+        let barrier = &worker.app.barrier;
+        let found = barrier.read(worker.reader(), Table::Repeats, self.key())?;
+        Ok(found.map(|opened| self.judge(&opened, barrier.judged_at())).transpose()?.flatten())
     }
 
     /// That of one of several things that the request asks for, each of which is done by itself.

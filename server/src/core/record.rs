@@ -25,6 +25,7 @@ use keyward_state::keys::Keys;
 use keyward_state::{Barrier, Committed, Draft};
 
 use crate::core::app::Failure;
+use crate::core::decision::Question;
 use crate::core::decision::refused::Refused;
 use crate::core::endpoint::Wanted;
 use crate::core::formats;
@@ -106,6 +107,8 @@ pub struct Facts {
     pub version_status: Option<&'static str>,
     /// What a policy refused, where that is how it ends.
     pub refused: Option<Arc<Refused>>,
+    /// The question that was refused, if it differs from that of the request's own path.
+    pub refused_question: Option<Arc<Question<'static>>>,
     /// What else the command does that this is the record of.
     pub others: Others,
 }
@@ -163,6 +166,7 @@ impl Facts {
             alias: None,
             version_status: None,
             refused: None,
+            refused_question: None,
             others: Others::default(),
         }
     }

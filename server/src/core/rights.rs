@@ -20,10 +20,20 @@ use crate::core::token::Session;
 #[derive(Debug)]
 pub struct Rights<'a> {
     compiled: Arc<Compiled>,
-    /// What has a say about secrets beside ACL policies, if anything has.
-    others: Option<(&'a Worker, Arc<Tables>)>,
+    worker: &'a Worker,
+    tables: Arc<Tables>,
     /// The request for which this is asked, and the proof of its sender.
     request: Option<(&'a Request, Sender)>,
+}
+
+/// A request for a KV version 2 route that Vault does not have. A policy that was written for Vault cannot restrict such a route.
+#[derive(Debug)]
+pub struct Extension<'a> {
+    /// With its slash.
+    mount: &'a str,
+    secret: &'a str,
+    /// Whether the deciding ACL rule names the route, and does not only cover it by a wildcard.
+    pub is_named: bool,
 }
 
 /// The compiled policies of a token, with what they were compiled from.
@@ -84,11 +94,10 @@ impl Worker {
 
 impl<'a> Rights<'a> {
     fn of(compiled: Arc<Compiled>, worker: &'a Worker, session: &Session, tables: Arc<Tables>) -> Self {
-        if !tables.guarded {
-            return Self { compiled, others: None, request: None };
+        if tables.guarded {
+            compiled.principal.get_or_init(|| decision::principal(session, compiled.identity.as_deref(), &tables));
         }
-        compiled.principal.get_or_init(|| decision::principal(session, compiled.identity.as_deref(), &tables));
-        Self { compiled, others: Some((worker, tables)), request: None }
+        Self { compiled, worker, tables, request: None }
     }
 
     /// The same for a request: rules may look at where it came from, and at what its sender proved.
@@ -101,9 +110,35 @@ impl<'a> Rights<'a> {
         self.is_denied(operation, path) || self.deciding(operation, path).is_some_and(|rule| rule.grants)
     }
 
-    /// Whether the pattern of the deciding ACL rule contains a family of KV paths, such as `aliases/`.
-    pub fn names_family(&self, operation: Operation, path: &str, family: &str) -> bool {
-        self.deciding(operation, path).is_some_and(|rule| rule.path.contains(family.trim_end_matches('/')))
+    /// The request for a path in `aliases/` or `detailed-metadata/`; `None` for any other path.
+    pub fn extension<'p>(&self, operation: Operation, path: &'p str) -> Option<Extension<'p>> {
+        let family = ["aliases", "detailed-metadata"].into_iter().find(|family| path.contains(family)).and_then(|_| {
+            let (mount, below) = self.tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris())?;
+            Some((path.get(..mount.path.len())?, below.split_once('/')?))
+        });
+        let (mount, (family, secret)) =
+            family.filter(|(_, (family, _))| ["aliases", "detailed-metadata"].contains(family))?;
+        let names_it = |rule: Deciding| {
+            rule.path
+                .split('/')
+                .nth(mount.matches('/').count())
+                .is_some_and(|segment| segment.trim_end_matches('*') == family)
+        };
+        let is_named = self.compiled.acl.is_root() || self.deciding(operation, path).is_some_and(names_it);
+        Some(Extension { mount, secret, is_named })
+    }
+
+    /// A wildcard opens an [`Extension`] as far as the secret's usual routes are open.
+    fn acl_of_extension<'r>(&'r self, ask: &Ask<'_>, verdict: Verdict<'r>, extension: &Extension<'_>) -> Verdict<'r> {
+        let (acl, Extension { mount, secret, .. }) = (&self.compiled.acl, extension);
+        let metadata = format!("{mount}metadata/{secret}");
+        let usual = acl.decide(&Ask { path: &metadata, ..*ask });
+        if ask.operation != Operation::Update {
+            return usual;
+        }
+        let may_update = |path: &str| acl.deciding(Operation::Update, path).is_some_and(|rule| rule.grants);
+        let allowed = !usual.denied && (may_update(&metadata) || may_update(&format!("{mount}data/{secret}")));
+        Verdict { allowed, denied: usual.denied, ..verdict }
     }
 
     /// Whether the ACL verdict depends on the parameters of a request.
@@ -131,7 +166,11 @@ impl<'a> Rights<'a> {
 
     /// What ACL policies say about one operation. About secrets they are not alone: see [`Rights::others`].
     pub fn acl(&self, ask: &Ask<'_>) -> Verdict<'_> {
-        self.compiled.acl.decide(ask)
+        let verdict = self.compiled.acl.decide(ask);
+        match self.extension(ask.operation, ask.path).filter(|extension| verdict.allowed && !extension.is_named) {
+            Some(extension) => self.acl_of_extension(ask, verdict, &extension),
+            None => verdict,
+        }
     }
 
     /// The rule of an ACL policy that decides about one operation.
@@ -146,7 +185,7 @@ impl<'a> Rights<'a> {
 
     /// What else has a say about secrets; `None` if nothing has.
     pub fn others(&self) -> Option<Others<'_>> {
-        let (worker, tables) = self.others.as_ref()?;
+        let (worker, tables) = (self.worker, Some(&self.tables).filter(|tables| tables.guarded)?);
         let principal = self.compiled.principal.get()?;
         Some(Others { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl: self.policies() })
     }
@@ -171,7 +210,7 @@ impl<'a> Rights<'a> {
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
         let acl = self.compiled.acl.capabilities(path);
         let about = self.others().and_then(|others| Question::at(others.mounts, Operation::Read, path));
-        if about.is_none() || acl == ["root"] {
+        if (about.is_none() && self.extension(Operation::Read, path).is_none()) || acl == ["root"] {
             return acl;
         }
         // What is not asked about one operation stays as it is.

@@ -39,7 +39,7 @@ const ENDPOINTS: &[Endpoint] = &[
         at: "**",
         verbs: &[Operation::List],
         told: Told::new(EventKind::Listed, "list", "cubbyhole"),
-        act: Act::Now(|context, _| check_token(context).and_then(|()| kv1::list(context))),
+        act: Act::Later(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
     Endpoint {
@@ -88,6 +88,11 @@ async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
         Ok(_) if path.is_empty() => Err(Refusal::MalformedList("missing path".into())),
         authorization => kv2::apply(context, &authorization?).await,
     }
+}
+
+async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    check_token(context)?;
+    kv1::list(context).await
 }
 
 async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {

@@ -49,7 +49,7 @@ const ENDPOINTS: &[Endpoint] = &[
         at: "**",
         verbs: &[Operation::List, Operation::Scan],
         told: Told::secret(EventKind::Listed, "list", "kv1"),
-        act: Act::Now(|context, _| list(context)),
+        act: Act::Later(|context, _| Box::pin(list(context))),
         ..Endpoint::READ
     },
     Endpoint {
@@ -93,8 +93,8 @@ async fn put(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
 }
 
 /// Lists or scans. An empty list is 404, an empty scan is not.
-pub(super) fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
-    let names = SecretStore::list_local(&context.authorization::<List>()?)?;
+pub(super) async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let names = SecretStore::list(&context.authorization::<List>()?).await?;
     if names.is_empty() && context.request.operation != Operation::Scan {
         return Err(Refusal::Absent);
     }

@@ -85,7 +85,12 @@ const ENDPOINTS: &[Endpoint] = &[
         ..WRITE
     },
     Endpoint { name: "kv2.metadata.read", at: "metadata/**", act: Act::Now(read_metadata), ..READ },
-    Endpoint { name: "kv2.metadata.list", at: "metadata/**", act: Act::Now(list::names), ..LIST },
+    Endpoint {
+        name: "kv2.metadata.list",
+        at: "metadata/**",
+        act: Act::Later(|context, _| Box::pin(list::names(context))),
+        ..LIST
+    },
     Endpoint {
         name: "kv2.metadata.write",
         at: "metadata/**",
@@ -108,7 +113,12 @@ const ENDPOINTS: &[Endpoint] = &[
         act: Act::Later(|context, path| Box::pin(remove(context, path, &METADATA))),
         ..WRITE
     },
-    Endpoint { name: "kv2.detailed-metadata.list", at: "detailed-metadata/**", act: Act::Now(list::detailed), ..LIST },
+    Endpoint {
+        name: "kv2.detailed-metadata.list",
+        at: "detailed-metadata/**",
+        act: Act::Later(|context, _| Box::pin(list::detailed(context))),
+        ..LIST
+    },
     Endpoint {
         name: "kv2.subkeys.read",
         at: "subkeys/**",

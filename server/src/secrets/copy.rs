@@ -204,6 +204,9 @@ fn is_same_secret<O, P>(one: &Authorization<'_, O>, other: &Authorization<'_, P>
 impl Writer<'_> {
     /// The caller becomes the author of the new versions.
     pub(super) fn add_versions(&self, draft: &mut Draft<'_>, versions: &Versions) -> Result<Applied, ChangeError> {
+        if versions.values.is_empty() {
+            return Err(Refusal::internal("a copy was applied without authorizing its values").into());
+        }
         let found = self.current(draft)?;
         let present = found.as_ref().map(|(_, record)| record);
         SecretRecord::check_cas(present, &self.config, versions.cas)?;

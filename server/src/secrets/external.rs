@@ -35,8 +35,13 @@ impl SecretStore {
         provider.check_writable()?;
         let _in_flight = register(authorization)?;
         Self::check_existence(authorization).await?;
-        // No version has a negative number, so that one is never the current version.
-        let cas = |cas: &Option<i64>| cas.map(u64::try_from).transpose().map_err(|_| Fault::CasMismatch);
+        let cas = |cas: &Option<i64>| match *cas {
+            // The store checks that nobody created the secret since it was looked for.
+            None | Some(0) if authorization.is_create_only() && authorization.mount().has_uris() => Ok(Some(0)),
+            Some(_) if authorization.is_create_only() => Err(Fault::CasMismatch),
+            // No version has a negative number.
+            cas => cas.map(u64::try_from).transpose().map_err(|_| Fault::CasMismatch),
+        };
         let versions = match authorization.operation() {
             Change::DeleteVersions(given) | Change::Undelete(given) | Change::Destroy(given) => numbers(given),
             _ => Vec::new(),

@@ -53,6 +53,9 @@ impl SecretStore {
             Resolution::Disabled => return Err(Refusal::Problem(Problem::SECRET_VERSION_DISABLED)),
             Resolution::Absent => return Err(Refusal::Problem(Problem::SECRET_VERSION_NOT_FOUND)),
         };
+        if matches!(read.version, VersionSelector::Alias(_)) && version.number != found.record.current_number() {
+            authorization.check_aliased_version(version.number)?;
+        }
         authorization.facts().borrow_mut().version = Some(version.number);
         let value = match resolution {
             Resolution::Live(_) => VersionValue::Live(only_key(read, from_stored(found.open(&keys, version)?))?),

@@ -163,16 +163,16 @@ impl Restore<'_> {
         };
         let (worker, facts) = (self.authorizer.worker(), self.facts(EventKind::VersionCreated, "write"));
         let exists = rows::exists(worker, self.tree, read.path())?;
-        let write = self.authorizer.with_record(&facts).authorize(self.mount, read.path(), change).and_then(|write| {
-            write.check_existence(exists)?;
-            match record.as_ref().filter(|_| !exists).and_then(settings) {
-                Some(settings) => write.check_not_refused(&settings).map(|()| write),
-                None => Ok(write),
-            }
-        });
+        let write = self.authorizer.with_record(&facts).authorize(self.mount, read.path(), change);
+        let write = write.and_then(|write| write.check_existence(exists).map(|()| write));
         let Some(write) = self.unless_denied(&facts, write).await? else {
             return Ok(Outcome::Denied("the token may not write it"));
         };
+        if let Some(settings) = record.as_ref().filter(|_| !exists).and_then(settings)
+            && self.unless_denied(&facts, write.check_not_refused(&settings)).await?.is_none()
+        {
+            return Ok(Outcome::Denied("a policy refuses to write its metadata"));
+        }
         let decide = |draft: &mut Draft<'_>| {
             check_mount(draft, &write)?;
             if rows::exists_in(draft, self.tree, write.path())? != exists {

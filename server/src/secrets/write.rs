@@ -16,7 +16,7 @@ use keyward_state::{Draft, StateError};
 use super::attribution::Caller;
 use super::read::{is_named, version_metadata};
 use super::{SecretStore, canonical, migrated, rows};
-use crate::core::authorization::{Authorization, Change};
+use crate::core::authorization::{Authorization, Change, Reason};
 use crate::core::events::tell_place;
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::{formats, mounts};
@@ -286,6 +286,9 @@ impl Writer<'_> {
         value: &SecretBytes,
     ) -> Result<Applied, ChangeError> {
         let found = self.current(draft)?.map(|(_, record)| record);
+        if let Some(record) = found.as_ref().filter(|_| self.authorization.needs_read()) {
+            rows::check_reason(&record.attributes, Reason::Disclose)?;
+        }
         // Nothing can come between this read and the write, so `cas_required` is met.
         let cas = cas.or(found.as_ref().map_or(Some(0), current_cas));
         let before = match found.filter(|record| record.current_number() > 0) {

@@ -73,7 +73,9 @@ fn lines(answer: &Value) -> Vec<String> {
         lines.push(format!("rule `{}` {effect} it", printable(rule["id"].as_str().unwrap_or_default())));
     }
     let is_forbidden = list(&answer["determining"]).any(|rule| rule["effect"] == "forbid");
-    lines.extend(acl(&answer["acl"], is_allowed, is_forbidden));
+    lines.extend(
+        answer["other_route"].as_str().map(printable).or_else(|| acl(&answer["acl"], is_allowed, is_forbidden)),
+    );
     lines.extend(skipped(&answer["acl"]));
     for rule in list(&answer["near_misses"]) {
         let wants: Vec<_> = list(&rule["wants"]).filter_map(Value::as_str).map(printable).collect();

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use keyward_cedar::{Action, Decision, Effect, Sender};
+use keyward_cedar::{Decision, Effect, Sender};
 use keyward_model::SecretUri;
 use keyward_policy::{Ask, Operation, Verdict};
 
-use super::{Authorization, KvRequest, KvRoute, SecretOperation, Terms};
+use super::{Authorization, Change, KvRequest, KvRoute, Read, Reason, SecretOperation, Terms, VersionSelector};
 use crate::core::app::Worker;
 use crate::core::decision::{self, Outcome, Question};
 use crate::core::mounts::Mount;
@@ -44,6 +44,8 @@ struct Decided {
     outcome: Outcome,
     /// Whether a policy or rule refuses it, as opposed to none permitting it.
     refused: bool,
+    /// The route that decided.
+    route: KvRoute,
     rules: Option<Decision>,
     terms: Terms,
 }
@@ -188,14 +190,6 @@ impl<'a> Authorizer<'a> {
         Ok(self.decide(Resource::of(mount, path), operation, None)?.refused)
     }
 
-    /// The question of a refused operation, for the explanation that the caller may ask for.
-    pub fn question<'q>(self, uri: &SecretUri, action: Action) -> Question<'q>
-    where
-        'a: 'q,
-    {
-        Question { purpose: self.purpose, sender: self.sender, ..Question::of_uri(uri, action) }
-    }
-
     fn authorization<O>(self, mount: &Arc<Mount>, path: String, operation: O, terms: Terms) -> Authorization<'a, O> {
         let (mount, path) = (Cow::Owned(Arc::clone(mount)), Cow::Owned(path));
         let Self { worker, facts, .. } = self;
@@ -206,12 +200,45 @@ impl<'a> Authorizer<'a> {
         if let Some(purpose) = self.purpose {
             self.facts.borrow_mut().tell_purpose(purpose);
         }
-        let Decided { outcome, rules, terms, .. } = self.decide(resource, operation, None)?;
-        if let Some(rules) = &rules {
+        let decided = self.decide(resource, operation, None)?;
+        self.note_rules(&decided)?;
+        self.conclude(resource, operation, decided)
+    }
+
+    /// Notes a refusal for the audit record and for its explanation.
+    fn conclude(
+        self,
+        resource: Resource<'_>,
+        operation: &impl SecretOperation,
+        decided: Decided,
+    ) -> Result<Terms, Refusal> {
+        let Some(refusal) = decided.outcome.refusal(Face::Native) else { return Ok(decided.terms) };
+        self.note_rules(&decided)?;
+        self.note_refused(resource, operation, decided.route);
+        Err(refusal)
+    }
+
+    fn note_rules(self, decided: &Decided) -> Result<(), Refusal> {
+        if let Some(rules) = &decided.rules {
             let id = decision::id(self.request.id, self.request.received);
             self.facts.borrow_mut().tell_decision(rules, self.worker.tables()?.rules.version, id);
         }
-        outcome.refusal(Face::Native).map_or(Ok(terms), Err)
+        Ok(())
+    }
+
+    fn note_refused(self, resource: Resource<'_>, operation: &impl SecretOperation, route: KvRoute) {
+        let question = Question {
+            action: operation.action(),
+            scheme: None,
+            mount: resource.mount.to_owned().into(),
+            path: resource.path.to_owned().into(),
+            key: operation.key().map(|key| key.to_owned().into()),
+            selector: operation.selector(),
+            purpose: None,
+            sender: self.sender,
+            acl: (route.verb, resource.acl_path(route).into()),
+        };
+        self.facts.borrow_mut().refused_question = Some(Arc::new(question));
     }
 
     /// The one decision behind all methods. With `by_rule`, the rules were asked the same question before.
@@ -223,14 +250,24 @@ impl<'a> Authorizer<'a> {
     ) -> Result<Decided, Refusal> {
         let rights = self.rights()?;
         let verdicts = operation.routes().iter().map(|route| (*route, self.acl(&rights, resource, operation, *route)));
-        let verdicts: Vec<_> = verdicts.collect();
+        let mut verdicts: Vec<_> = verdicts.collect();
+        let may = |verdicts: &[(KvRoute, Verdict<'_>)], verb| {
+            verdicts.iter().any(|(route, it)| route.verb == verb && it.allowed)
+        };
+        // Without `patch`, keeping the other keys equals a read and a write.
+        let needs_read = operation.keeps_other_keys() && !may(&verdicts, Operation::Patch);
+        if needs_read && may(&verdicts, Operation::Update) {
+            let read = self.decide(resource, &Read::new(VersionSelector::Current, Reason::Disclose), None)?;
+            verdicts.retain(|(route, _)| route.verb != Operation::Update || read.outcome == Outcome::Allowed);
+        }
         let allowed = verdicts.iter().find(|(_, verdict)| verdict.allowed);
-        let &(route, verdict) = allowed.or(verdicts.first()).ok_or_else(|| Refusal::internal("no route"))?;
+        let &(route, verdict) =
+            allowed.or(verdicts.first()).ok_or_else(|| Refusal::internal("an operation has no route"))?;
 
         let (outcome, rules, by_rule) = match (by_rule, rights.others()) {
             (None, Some(others)) => {
-                let question = resource.question(operation, route);
-                let question = Question { purpose: self.purpose, sender: self.sender, ..question };
+                let question =
+                    Question { purpose: self.purpose, sender: self.sender, ..resource.question(operation, route) };
                 let (outcome, rules) = others.weigh(&verdict, Some(self.request), &question)?;
                 let permits = rules.as_ref().is_some_and(|rules| rules.effect == Effect::Permit);
                 (outcome, rules, permits && others.denied_route(&question).is_none())
@@ -241,32 +278,34 @@ impl<'a> Authorizer<'a> {
                 (if is_allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None, by_rule)
             }
         };
-        let vetoed = self.is_vetoed(&rights, resource, operation, by_rule);
-        let refused = vetoed
-            || match outcome {
-                Outcome::Allowed => false,
-                Outcome::NotPermitted => operation
-                    .routes()
-                    .iter()
-                    .any(|route| rights.grants_or_denies(route.verb, &resource.acl_path(*route))),
-                Outcome::Forbidden | Outcome::Unfulfillable | Outcome::OtherMount => true,
-            };
-        let may = |verb| verdicts.iter().find(|(route, _)| route.verb == verb).map(|(_, verdict)| verdict.allowed);
-        let only = match (may(Operation::Create), may(Operation::Update)) {
-            (Some(create), Some(update)) if create != update && !by_rule => Some(route.verb),
-            _ => None,
+        let veto = self.veto(&rights, resource, operation, by_rule).filter(|_| outcome == Outcome::Allowed);
+        let is_limited = |route: &KvRoute| rights.grants_or_denies(route.verb, &resource.acl_path(*route));
+        let refused = match outcome {
+            Outcome::Allowed => veto.is_some(),
+            Outcome::NotPermitted => operation.routes().iter().any(is_limited),
+            Outcome::Forbidden | Outcome::Unfulfillable | Outcome::OtherMount => true,
         };
+        let (creates, updates) =
+            (may(&verdicts, Operation::Create), may(&verdicts, Operation::Update) || may(&verdicts, Operation::Patch));
+        let has_choice = !by_rule
+            && operation.routes().len() > 1
+            && operation.routes().iter().any(|route| route.verb == Operation::Create);
         let terms = Terms {
             by_rule: Some(by_rule),
             by_acl: verdict.allowed,
-            only,
+            only: (has_choice && creates != updates).then_some(if creates {
+                Operation::Create
+            } else {
+                Operation::Update
+            }),
+            needs_read: needs_read && !by_rule,
             keys_filter: verdict.keys_filter.map(|filter| Box::new((filter.clone(), resource.acl_path(route)))),
             detailed: None,
             pagination_limit: verdict.pagination_limit,
             mounts_generation: None,
         };
-        let outcome = if vetoed && outcome == Outcome::Allowed { Outcome::NotPermitted } else { outcome };
-        Ok(Decided { outcome, refused, rules, terms })
+        let outcome = if veto.is_some() { Outcome::NotPermitted } else { outcome };
+        Ok(Decided { outcome, refused, route: veto.unwrap_or(route), rules, terms })
     }
 
     /// The verdict of the ACL policies on all requests that the operation equals on one route.
@@ -282,26 +321,29 @@ impl<'a> Authorizer<'a> {
             let parameters = KvRequest { operation, route, index, versioned };
             rights.acl(&Ask { operation: route.verb, path: &path, parameters: Some(&parameters), wrap_ttl })
         };
+        if !operation.has_all_parameters() {
+            let allowed =
+                rights.policies().is_root() || rights.deciding(route.verb, &path).is_some_and(|rule| rule.grants);
+            let verdict = rights.acl(&Ask { operation: route.verb, path: &path, parameters: None, wrap_ttl });
+            return Verdict { allowed, ..verdict };
+        }
         (1..operation.request_count())
             .fold(verdict(0), |so_far, index| if so_far.allowed { verdict(index) } else { so_far })
     }
 
-    /// Whether an ACL policy refuses the [implied route](SecretOperation::implied_route). As on that route, a permitting rule
+    /// The [implied route](SecretOperation::implied_route), if an ACL policy refuses it. As on that route, a permitting rule
     /// overrides parameter rules, but no `deny`.
-    fn is_vetoed<O: SecretOperation>(
+    fn veto<O: SecretOperation>(
         self,
         rights: &Rights<'_>,
         resource: Resource<'_>,
         operation: &O,
         by_rule: bool,
-    ) -> bool {
-        operation.implied_route().filter(|_| resource.versioned).is_some_and(|route| {
-            let verdict = self.acl(rights, resource, operation, route);
-            let checks_parameters = operation.has_all_parameters() && !by_rule;
-            verdict.denied
-                || (checks_parameters
-                    && !verdict.allowed
-                    && rights.grants_or_denies(route.verb, &resource.acl_path(route)))
+    ) -> Option<KvRoute> {
+        operation.implied_route().filter(|route| {
+            let verdict = self.acl(rights, resource, operation, *route);
+            let is_limited = || !by_rule && rights.grants_or_denies(route.verb, &resource.acl_path(*route));
+            resource.versioned && !verdict.allowed && (verdict.denied || is_limited())
         })
     }
 
@@ -312,8 +354,12 @@ impl<'a> Authorizer<'a> {
         path: &str,
         operation: &impl SecretOperation,
     ) -> Result<(), Refusal> {
-        let is_suspect = self.is_vetoed(&self.rights()?, Resource::of(mount, path), operation, false);
-        if is_suspect && self.is_refused(mount, path, operation)? { Err(Refusal::Denied) } else { Ok(()) }
+        let resource = Resource::of(mount, path);
+        // The rules are asked again only if their answer matters.
+        if self.veto(&self.rights()?, resource, operation, false).is_none() {
+            return Ok(());
+        }
+        self.conclude(resource, operation, self.decide(resource, operation, None)?).map(drop)
     }
 }
 
@@ -327,17 +373,22 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
         let mut terms = Terms::default();
         if let Some(authorizer) = self.authorizer {
             let by_rule = self.terms.by_rule.filter(|_| is_same_question(&self.operation, &operation));
-            let decided = authorizer.decide(Resource::of(&self.mount, &self.path), &operation, by_rule)?;
-            terms = decided.outcome.refusal(Face::Native).map_or(Ok(decided.terms), Err)?;
+            terms = authorizer.conclude(
+                self.resource(),
+                &operation,
+                authorizer.decide(self.resource(), &operation, by_rule)?,
+            )?;
         }
         let Self { worker, authorizer, secret_id, facts, .. } = *self;
         let (mount, path) = (self.mount.clone(), self.path.clone());
         Ok(Authorization { worker, authorizer, mount, path, secret_id, operation, terms, facts })
     }
 
-    /// Whether the caller may also do another operation on the same secret.
-    pub fn may(&self, operation: impl SecretOperation) -> bool {
-        self.reauthorize(operation).is_ok()
+    /// Whether the caller may also do another operation on the same secret. Leaves the audit record as it is.
+    pub fn may(&self, operation: &impl SecretOperation) -> bool {
+        self.authorizer.is_none_or(|authorizer| {
+            authorizer.decide(self.resource(), operation, None).is_ok_and(|decided| decided.outcome == Outcome::Allowed)
+        })
     }
 
     /// Checks a side effect that needs no right of its own, such as the labels of a new secret.
@@ -345,8 +396,48 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     /// # Errors
     /// [`Refusal::Denied`]: see [`Authorizer::is_refused`].
     pub fn check_not_refused(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
-        let is_refused = self.authorizer.map(|authorizer| authorizer.is_refused(&self.mount, &self.path, operation));
-        if is_refused.transpose()? == Some(true) { Err(Refusal::Denied) } else { Ok(()) }
+        let Some(authorizer) = self.authorizer else { return Ok(()) };
+        let decided = authorizer.decide(self.resource(), operation, None)?;
+        if decided.refused { authorizer.conclude(self.resource(), operation, decided).map(drop) } else { Ok(()) }
+    }
+
+    fn resource(&self) -> Resource<'_> {
+        Resource::of(&self.mount, &self.path)
+    }
+}
+
+impl Authorization<'_, Change> {
+    /// Checks `create` against `update`.
+    ///
+    /// # Errors
+    /// [`Refusal::Denied`]: the caller may only create the secret and it exists, or the other way round.
+    pub fn check_existence(&self, exists: bool) -> Result<(), Refusal> {
+        let needed = if exists { Operation::Update } else { Operation::Create };
+        if self.terms.only.is_none_or(|only| only == needed) {
+            return Ok(());
+        }
+        let route = self.operation.routes().iter().find(|route| (route.verb == Operation::Create) != exists);
+        if let Some((authorizer, route)) = self.authorizer.zip(route) {
+            authorizer.note_refused(self.resource(), &self.operation, *route);
+        }
+        Err(Refusal::Denied)
+    }
+}
+
+impl Authorization<'_, Read> {
+    /// Checks the version that an alias led to against the parameter rules on `version`. Policies for Vault limit a token to the
+    /// current version with those, and know no `alias`.
+    ///
+    /// # Errors
+    /// [`Refusal::Denied`]
+    pub fn check_aliased_version(&self, number: u64) -> Result<(), Refusal> {
+        let Some(authorizer) = self.authorizer else { return Ok(()) };
+        let pinned = Read { version: VersionSelector::Number(number), ..self.operation.clone() };
+        let (rights, value) = (authorizer.rights()?, number.to_string().into());
+        let refuses = |route: &KvRoute| {
+            rights.policies().refuses_parameter(route.verb, &self.resource().acl_path(*route), "version", &value)
+        };
+        if pinned.routes().iter().any(refuses) { self.reauthorize(pinned).map(drop) } else { Ok(()) }
     }
 }
 

@@ -114,7 +114,8 @@ pub enum Lifecycle {
 
 /// Versions on their way into a secret.
 pub struct Versions {
-    /// Their numbers at the source and their values, in ascending order.
+    /// Their numbers at the source and their values, in ascending order. Empty while they are not known: such an
+    /// authorization writes nothing, and serves to [reauthorize](super::Authorization::reauthorize).
     pub values: Vec<(u64, SecretBytes)>,
     /// The number of the one that becomes current. Later ones stay pending.
     pub current: u64,
@@ -134,6 +135,19 @@ impl Change {
         Self::Write { data, cas, status: Status::Current }
     }
 
+    /// Adds versions whose values are not known yet.
+    pub fn add_later(cas: Option<i64>) -> Self {
+        let classification = Attributes::UNSET.classification;
+        Self::AddVersions(Box::new(Versions {
+            values: Vec::new(),
+            current: 0,
+            keep_numbers: false,
+            labels: None,
+            classification,
+            cas,
+        }))
+    }
+
     /// Replaces the custom metadata.
     pub fn set_labels(labels: &BTreeMap<String, String>) -> Self {
         Self::ForwardMetadata(json!({ "custom_metadata": labels }).to_string(), Verb::Write)
@@ -142,6 +156,7 @@ impl Change {
 
 const UPDATE_DATA: KvRoute = KvRoute::new(Operation::Update, "data");
 const CREATE_DATA: KvRoute = KvRoute::new(Operation::Create, "data");
+const PATCH_DATA: KvRoute = KvRoute::new(Operation::Patch, "data");
 const DELETE_DATA: KvRoute = KvRoute::new(Operation::Delete, "data");
 const DELETE_VERSIONS: KvRoute = KvRoute::new(Operation::Update, "delete");
 const UPDATE_METADATA: KvRoute = KvRoute::new(Operation::Update, "metadata");
@@ -173,8 +188,9 @@ impl SecretOperation for Change {
     fn routes(&self) -> &'static [KvRoute] {
         match self {
             Self::Create { .. } => &[CREATE_DATA],
-            Self::Write { .. } | Self::SetKey { .. } | Self::AddVersions(_) => &[UPDATE_DATA, CREATE_DATA],
-            Self::Patch { .. } => const { &[KvRoute::new(Operation::Patch, "data")] },
+            Self::Write { .. } | Self::AddVersions(_) => &[UPDATE_DATA, CREATE_DATA],
+            Self::SetKey { .. } => &[PATCH_DATA, UPDATE_DATA, CREATE_DATA],
+            Self::Patch { .. } => &[PATCH_DATA],
             Self::DeleteCurrent => &[DELETE_DATA],
             Self::DeleteVersions(_) | Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(_)) => {
                 &[DELETE_DATA, DELETE_VERSIONS]
@@ -211,7 +227,7 @@ impl SecretOperation for Change {
     }
 
     fn request_count(&self) -> usize {
-        if let Self::AddVersions(versions) = self { versions.values.len().max(1) } else { 1 }
+        if let Self::AddVersions(versions) = self { versions.values.len() } else { 1 }
     }
 
     fn parameters(&self, route: KvRoute, index: usize) -> Vec<(&'static str, Value)> {
@@ -245,7 +261,15 @@ impl SecretOperation for Change {
     }
 
     fn has_all_parameters(&self) -> bool {
-        !matches!(self, Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(Scope::Secret)))
+        match self {
+            Self::AddVersions(versions) => !versions.values.is_empty(),
+            Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(Scope::Secret)) => false,
+            _ => true,
+        }
+    }
+
+    fn keeps_other_keys(&self) -> bool {
+        matches!(self, Self::SetKey { .. })
     }
 }
 
@@ -272,9 +296,9 @@ impl Lifecycle {
                 let egress_only = egress_only.map(|only| ("egress_only", json!(only)));
                 [("classification", json!(classification))].into_iter().chain(egress_only).collect()
             }
-            Self::Disable(..) | Self::Enable(_) | Self::Delete(Scope::Secret) | Self::Undelete(Scope::Secret) => {
-                Vec::new()
-            }
+            Self::Disable(number, _) => vec![("versions", json!([number])), ("disabled", json!(true))],
+            Self::Enable(number) => vec![("versions", json!([number])), ("disabled", json!(false))],
+            Self::Delete(Scope::Secret) | Self::Undelete(Scope::Secret) => Vec::new(),
         }
     }
 }

@@ -54,6 +54,11 @@ pub trait SecretOperation {
         true
     }
 
+    /// Whether it keeps parts of the value that the caller does not supply, as `PATCH` does.
+    fn keeps_other_keys(&self) -> bool {
+        false
+    }
+
     /// The version that it reads, as rules see it; `None` for the current one.
     fn selector(&self) -> Option<secret_uri::Selector> {
         None

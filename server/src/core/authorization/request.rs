@@ -17,7 +17,6 @@ use super::{
 use crate::core::context::Context;
 use crate::core::decision;
 use crate::core::endpoint::Guard;
-use crate::core::mounts::Mount;
 use crate::core::refusal::Refusal;
 
 /// An operation that a request can ask for.
@@ -61,24 +60,15 @@ impl<'a> Context<'a> {
         }
         let (verb, acl_path) =
             call.map_or((self.request.operation, &*self.request.path), |call| (call.operation(), call.path()));
-        let mut detailed = None;
-        if mount.has_uris()
-            && let Some(family) = own_family(mount, acl_path)
-        {
-            let rights = authorizer.rights()?;
-            let is_named = permit.is_by_acl() && rights.names_family(verb, acl_path, family);
-            let metadata_verb = if verb.is_listing() { Operation::List } else { Operation::Read };
-            if !is_named && rights.is_denied(metadata_verb, &format!("{}metadata/{path}", mount.path)) {
-                return Err(Refusal::Denied);
-            }
-            detailed = verb.is_listing().then_some(is_named);
-        }
+        let extension = if verb.is_listing() { authorizer.rights()?.extension(verb, acl_path) } else { None };
+        let detailed = extension.map(|extension| extension.is_named && permit.is_by_acl());
         let terms = Terms {
             by_rule: None,
             by_acl: permit.is_by_acl(),
             only: permit.only(),
             keys_filter: permit.keys_filter().map(|filter| Box::new((filter.clone(), acl_path.to_owned()))),
             detailed,
+            needs_read: false,
             pagination_limit: permit.pagination_limit(),
             mounts_generation: route.mounts_generation,
         };
@@ -104,13 +94,6 @@ impl<'a> Context<'a> {
             None => decision::action(&endpoint.told),
         }
     }
-}
-
-/// The family of a path, if Vault does not have it. A policy that was written for Vault cannot deny these, so a `deny` on
-/// `metadata/` covers them unless a policy names them.
-fn own_family(mount: &Mount, path: &str) -> Option<&'static str> {
-    let below = path.strip_prefix(mount.path.as_str())?;
-    ["aliases/", "detailed-metadata/"].into_iter().find(|family| below.starts_with(family))
 }
 
 impl Requested for Read {

@@ -30,8 +30,8 @@ pub struct Why {
     pub rules: Option<Box<Explanation>>,
     /// Whether an ACL policy says `deny`.
     pub acl_denies: bool,
-    /// Another path of the secret, on which a `deny` holds against a permitting rule.
-    pub denied_route: Option<String>,
+    /// The cause of a refusal, if it lies on another path of the secret than the one that was asked.
+    pub other_route: Option<String>,
 }
 
 impl Worker {
@@ -50,14 +50,20 @@ impl Worker {
         let (operation, path) = (question.acl.0, &*question.acl.1);
         let wrap_ttl = request.and_then(|request| request.wrap_ttl);
         let acl = rights.acl(&Ask { operation, path, parameters: Some(question), wrap_ttl });
+        let by_wildcard =
+            rights.policies().decide(&Ask { operation, path, parameters: Some(question), wrap_ttl }).allowed;
+        let other_route = (by_wildcard && !acl.allowed).then(|| {
+            format!("a wildcard opens {path} only as far as the secret's `metadata/` and `data/` are open: name the path in a policy")
+        });
         // Where only guards can speak, they do so about what ACL policies permit.
         if matches!(look, Look::Quick) && !tables.guarded && !acl.allowed {
-            return Ok(Why { outcome: of_acl(&acl), rules: None, acl_denies: acl.denied, denied_route: None });
+            return Ok(Why { outcome: of_acl(&acl), rules: None, acl_denies: acl.denied, other_route });
         }
         let principal = &self.principal(session)?;
         let others =
             Others { worker: self, mounts: &tables.mounts, rules: &tables.rules, principal, acl: rights.policies() };
-        others.why(&acl, request, question, look)
+        let why = others.why(&acl, request, question, look)?;
+        Ok(Why { other_route: other_route.or(why.other_route), ..why })
     }
 }
 
@@ -110,15 +116,16 @@ impl Others<'_> {
         let denied_route = self.denied_route(question).filter(|_| !acl.allowed && !acl.denied);
         let denied_route =
             denied_route.filter(|_| rules.as_ref().is_some_and(|rules| rules.decision.effect == Effect::Permit));
-        Ok(Why { outcome, rules, acl_denies: acl.denied, denied_route })
+        let other_route = denied_route.map(|path| format!("an ACL policy denies {path}, and no rule overrides that"));
+        Ok(Why { outcome, rules, acl_denies: acl.denied, other_route })
     }
 }
 
 impl Why {
     /// What would help, or else what stands in the way, in a few words. `None` for what is allowed.
     pub fn hint(&self, question: &Question<'_>) -> Option<String> {
-        if let Some(path) = self.denied_route.as_ref().filter(|_| self.outcome == Outcome::NotPermitted) {
-            return Some(format!("an ACL policy denies {path}"));
+        if self.outcome == Outcome::NotPermitted && self.other_route.is_some() {
+            return self.other_route.clone();
         }
         let needs = self.rules.as_ref().map_or(&[][..], |rules| &rules.needs);
         Some(match self.outcome {

@@ -66,6 +66,15 @@ fn name_secret(worker: &Worker, request: &Request, facts: &mut Facts) {
 /// What was refused; `None` if that was no secret.
 fn find(worker: &Worker, request: &Request, facts: &Facts) -> Option<Arc<Refused>> {
     let session = worker.session(request.token()?).ok()??;
+    if let Some(question) = &facts.refused_question {
+        let purpose = facts.details.as_ref().and_then(|details| details.purpose_of_use.as_deref());
+        return Some(worker.note_refused(
+            &session,
+            request,
+            None,
+            Some(&Question { purpose, ..Question::clone(question) }),
+        ));
+    }
     let (route, params) = (Route::find(worker, request), request.parameters().ok()?);
     let (is_call, is_secret) = (matches!(route.endpoint.act, Act::Call(_)), route.endpoint.told.secret);
     if !is_call && !is_secret {

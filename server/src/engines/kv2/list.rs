@@ -15,9 +15,9 @@ use crate::secrets::SecretStore;
 ///
 /// # Errors
 /// Nothing there.
-pub(super) fn names(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+pub(super) async fn names(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&METADATA)?;
-    let names = listing::cut(context, SecretStore::list_local(&context.authorization::<List>()?)?)?;
+    let names = listing::cut(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
     if let Some(empty) = nothing(context, &names) {
         return empty.map(|empty| context.with_parameter_warnings(empty, &METADATA));
     }
@@ -30,15 +30,17 @@ pub(super) fn names(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
 ///
 /// # Errors
 /// Nothing there.
-pub(super) fn detailed(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+pub(super) async fn detailed(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&DETAILED_METADATA)?;
     let authorization = context.authorization::<List>()?;
-    let names = listing::cut(context, SecretStore::list_local(&authorization)?)?;
+    let names = listing::cut(context, SecretStore::list(&authorization).await?)?;
     if let Some(empty) = nothing(context, &names) {
         return empty.map(|empty| context.with_parameter_warnings(empty, &DETAILED_METADATA));
     }
-    let records = names.iter().map(|name| SecretStore::listed_record(&authorization, name));
-    let records = records.collect::<Result<Vec<_>, _>>()?;
+    let mut records = Vec::with_capacity(names.len());
+    for name in &names {
+        records.push(SecretStore::listed_record(&authorization, name).await?);
+    }
     let mut out = Vec::new();
     render::detailed_keys(&mut out, names.iter().map(String::as_str).zip(records.iter().map(Option::as_ref)));
     Ok(context.with_parameter_warnings(Answer::json(out), &DETAILED_METADATA))

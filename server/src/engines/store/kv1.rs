@@ -3,14 +3,13 @@
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
-use serde_json::json;
 
 use super::told;
-use crate::core::authorization::{Change, List, Read};
+use crate::core::authorization::{Change, Read};
 use crate::core::context::Context;
 use crate::core::endpoint::{Act, Endpoint, Told};
 use crate::core::refusal::Refusal;
-use crate::engines::kv1::{FIELDS, with_lease};
+use crate::engines::kv1::{list, with_lease};
 use crate::secrets::{SecretStore, canonical};
 
 /// The family.
@@ -51,14 +50,6 @@ pub const ENDPOINTS: &[Endpoint] = &[
 async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     canonical(path)?;
     with_lease(context, SecretStore::read(&context.authorization::<Read>()?).await?.data.expose())
-}
-
-async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
-    let names = SecretStore::list(&context.authorization::<List>()?).await?;
-    if names.is_empty() {
-        return Err(Refusal::Absent);
-    }
-    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &FIELDS))
 }
 
 async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {

@@ -375,3 +375,55 @@ fn a_mount_moves_and_goes_and_the_store_keeps_its_secrets() {
         assert_eq!(ask(worker, "root", "GET", "again/data/a", "").await.0, 200);
     });
 }
+
+/// A token with one ACL policy.
+async fn token_with(worker: &Rc<Worker>, policy: &str) -> &'static str {
+    assert_eq!(post(worker, "sys/policies/acl/limited", &json!({ "policy": policy })).await.0, 204);
+    assert_eq!(post(worker, "auth/token/create", &json!({ "id": "limited", "policies": ["limited"] })).await.0, 200);
+    "limited"
+}
+
+#[test]
+fn concurrent_creates_do_not_overwrite_each_other() {
+    in_front_of_a_store(async |worker, _| {
+        let token = token_with(worker, r#"path "legacy/data/*" { capabilities = ["create"] }"#).await;
+        let writes = (0..4).map(|_| ask(worker, token, "POST", "legacy/data/a", r#"{"data":{"k":"v"}}"#));
+        let answers = futures_util::future::join_all(writes).await;
+        assert_eq!(answers.iter().filter(|(status, _)| *status == 200).count(), 1, "{answers:?}");
+    });
+}
+
+#[test]
+fn a_copy_that_a_parameter_rule_refuses_sends_no_version() {
+    in_front_of_a_store(async |worker, _| {
+        for (path, value) in
+            [("secret/data/a", "old"), ("secret/data/a", "bad"), ("secret/data/a", "new"), ("legacy/data/a", "live")]
+        {
+            assert_eq!(post(worker, path, &json!({ "data": { "k": value } })).await.0, 200);
+        }
+        let policy = r#"path "secret/*" { capabilities = ["read"] }
+            path "legacy/data/*" { capabilities = ["create", "update"] denied_parameters = { data = [{ k = "bad" }] } }"#;
+        let copy = json!({ "op": "copy", "from": "keyward+kv2://secret/a", "to": "openbao+kv2://legacy/a",
+            "all_versions": true, "expected_version": null });
+        let body = json!({ "operations": [copy] }).to_string();
+        let (_, answer) = ask(worker, token_with(worker, policy).await, "POST", "bulk", &body).await;
+        assert_eq!(answer["results"][0]["code"], "ACCESS_DENIED", "{answer}");
+        assert_eq!(ask(worker, "root", "GET", "legacy/data/a", "").await.1["data"]["data"]["k"], "live");
+    });
+}
+
+#[test]
+fn a_repeated_move_sends_the_labels_that_are_missing() {
+    in_front_of_a_store(async |worker, _| {
+        for path in ["secret/data/a", "legacy/data/a"] {
+            assert_eq!(post(worker, path, &json!({ "data": { "k": "v" } })).await.0, 200);
+        }
+        assert_eq!(post(worker, "secret/metadata/a", &json!({ "custom_metadata": { "team": "red" } })).await.0, 204);
+        let moved = json!({ "op": "move", "from": "keyward+kv2://secret/a", "to": "openbao+kv2://legacy/a" });
+        assert_eq!(post(worker, "bulk", &json!({ "operations": [moved] })).await.1["results"][0]["status"], "done");
+        assert_eq!(
+            ask(worker, "root", "GET", "legacy/metadata/a", "").await.1["data"]["custom_metadata"]["team"],
+            "red"
+        );
+    });
+}

@@ -4,7 +4,9 @@ use std::cell::RefCell;
 
 use keyward_kv::is_same;
 use keyward_model::SecretBytes;
+use keyward_policy::Operation;
 use keyward_providers::Fault;
+use keyward_providers::kv::Value;
 use keyward_state::Draft;
 use serde_json::json;
 
@@ -36,7 +38,10 @@ impl<'a> AuthorizedCopy<'a> {
             self.export().await
         };
         match copied {
-            Err(failed) if self.copy.expected == Some(0) && failed.is_taken() && self.is_there().await => {
+            Err(failed) if self.copy.expected == Some(0) && failed.is_taken() => {
+                if !self.complete_earlier_copy().await? {
+                    return Err(failed);
+                }
                 self.delete_source().await?;
                 Ok(json!({ "unchanged": true }))
             }
@@ -64,6 +69,14 @@ impl<'a> AuthorizedCopy<'a> {
     /// The records of the acts on the source.
     pub(super) fn records(&self) -> impl Iterator<Item = &'a RefCell<Facts>> {
         self.read_records().chain(self.delete.as_ref().map(Authorization::facts))
+    }
+
+    /// Whether a parameter rule of the destination looks at the values.
+    pub(super) fn has_parameter_rules(&self) -> Result<bool, Refusal> {
+        let Some(authorizer) = self.write.authorizer() else { return Ok(false) };
+        let path = format!("{}data/{}", self.write.mount().path, self.write.path());
+        Ok(authorizer.rights()?.reads_parameters(Operation::Create, &path)
+            || authorizer.rights()?.reads_parameters(Operation::Update, &path))
     }
 
     fn read_records(&self) -> impl Iterator<Item = &'a RefCell<Facts>> + use<'a> {
@@ -106,6 +119,7 @@ impl<'a> AuthorizedCopy<'a> {
     /// current one there, so pending ones are left out.
     async fn export(&self) -> Result<Done, Failed> {
         let (history, last, earlier) = record_failure(&self.read, self.source().await).await?;
+        self.check_values(&earlier, &last).await?;
         // No value leaves before the reads are recorded.
         self.read.record(Ok(())).await?;
         if let Some(metadata) = &self.metadata {
@@ -161,6 +175,21 @@ impl<'a> AuthorizedCopy<'a> {
         Ok((history, last.data, earlier))
     }
 
+    /// Shows each value to the parameter rules before the first is sent. A refusal half-way would leave an old value current.
+    async fn check_values(&self, earlier: &[Authorization<'_, Read>], last: &SecretBytes) -> Result<(), Refusal> {
+        if earlier.is_empty() || !self.has_parameter_rules()? {
+            return Ok(());
+        }
+        let check = |value| self.write.reauthorize(Change::write(value, self.copy.expected.map(signed))).map(drop);
+        for pinned in earlier {
+            if let Some(value) = record_failure(pinned, SecretStore::read_unless_gone(pinned).await).await? {
+                record_failure(&self.write, check(value)).await?;
+            }
+            tokio::task::yield_now().await;
+        }
+        record_failure(&self.write, check(SecretBytes::new(last.expose().clone()))).await
+    }
+
     /// Authorizes and sends one write. Returns the number of the new version.
     async fn send(&self, change: Change) -> Result<Option<u64>, Refusal> {
         let write = record_failure(&self.write, self.write.reauthorize(change)).await?;
@@ -184,12 +213,35 @@ impl<'a> AuthorizedCopy<'a> {
         count
     }
 
-    /// Whether the destination has the same value already, as far as the caller may know that.
-    async fn is_there(&self) -> bool {
-        match &self.compare {
-            Some(compare) => has_same_value(compare, &self.read).await,
-            None => false,
+    /// Whether the destination is an earlier copy of the source, as far as the caller may know that: it has the value, and the
+    /// versions and labels that were asked for. Labels that an interrupted copy left out are sent now.
+    async fn complete_earlier_copy(&self) -> Result<bool, Failed> {
+        let Some(compare) = &self.compare else { return Ok(false) };
+        let (Some(there), Some(here)) = (recorded_read(compare).await, recorded_read(&self.read).await) else {
+            return Ok(false);
+        };
+        if !is_same(there.data.expose(), here.data.expose()) {
+            return Ok(false);
         }
+        let Some(metadata) = &self.metadata else { return Ok(true) };
+        let history = SecretStore::history(metadata).await?;
+        let earlier = history.readable.iter().filter(|number| **number < history.current).count() as u64;
+        // This server keeps the numbers of versions, an external store counts from 1.
+        let copied_as = if self.write.mount().is_local() { history.current } else { earlier + 1 };
+        if self.copy.all && earlier > 0 && there.version.as_ref().map(|version| version.number) != Some(copied_as) {
+            return Ok(false);
+        }
+        let shown = there.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        let labels = shown.map(|mut shown| shown["custom_metadata"].take()).unwrap_or_default();
+        if !self.copy.custom || history.labels.is_empty() || labels == json!(history.labels) {
+            return Ok(true);
+        }
+        if self.write.mount().is_local() || labels.as_object().is_some_and(|labels| !labels.is_empty()) {
+            return Ok(false);
+        }
+        let sent = SecretStore::send_labels(&self.write, &history.labels, false).await;
+        let recorded = SecretStore::record_sent(&self.write, sent).await;
+        recorded.map(|_| true).map_err(|refusal| Failed { refusal, stage: Some("copied_in_part") })
     }
 
     /// Deletes all versions of the source of a move.
@@ -207,9 +259,9 @@ impl<'a> AuthorizedCopy<'a> {
 }
 
 impl Failed {
-    /// Whether the destination is not as expected, and nothing was done.
+    /// Whether the destination may exist already, and nothing was done. A caller with `create` alone is denied then.
     fn is_taken(&self) -> bool {
-        self.stage.is_none() && is_cas_mismatch(&self.refusal)
+        self.stage.is_none() && (is_cas_mismatch(&self.refusal) || self.refusal == Refusal::Denied)
     }
 }
 
@@ -222,7 +274,7 @@ async fn record_failure<O, T>(authorization: &Authorization<'_, O>, step: Result
     if step.is_ok() { step } else { authorization.record(step).await }
 }
 
-async fn recorded_read(read: &Authorization<'_, Read>) -> Option<keyward_providers::kv::Value> {
+async fn recorded_read(read: &Authorization<'_, Read>) -> Option<Value> {
     read.record(SecretStore::read(read).await).await.ok()
 }
 

@@ -1,18 +1,18 @@
 //! Authorizes the operations of a batch, all of them before the first one runs. The store checks again whatever depends on the
 //! state, which earlier operations may change.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
-use keyward_kv::{Attributes, to_stored};
+use keyward_kv::to_stored;
 use keyward_model::event::{EventKind, EventOutcome};
 use keyward_model::{SecretBytes, SecretUri};
-use keyward_policy::Operation as Verb;
 
 use super::input::{Copy, Operation, key};
 use crate::core::authorization::{
-    Authorization, Authorizer, Change, Read, ReadMetadata, Reason, SecretOperation, VersionSelector, Versions,
+    Authorization, Authorizer, Change, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
 };
 use crate::core::context::Context;
+use crate::core::decision::Question;
 use crate::core::record::{Facts, Others};
 use crate::core::refusal::Refusal;
 use crate::faces::input::{signed, whole_value};
@@ -71,52 +71,77 @@ impl Authorized<'_> {
     }
 }
 
-/// Decides about one operation.
-///
-/// # Errors
-/// It is not allowed, which has a record by then; or nothing can be decided.
-pub(super) async fn decide<'a>(
-    context: &Context<'a>,
-    authorizer: Authorizer<'a>,
-    operation: &'a Operation<'_>,
-    records: &'a Records,
-) -> Result<Authorized<'a>, Refusal> {
-    let (decider, [facts, ..]) = (Decider { context, authorizer }, &records.0);
-    let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
-    let (kind, uri, change) = match operation {
-        Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(decider.copy(copy, records).await?))),
-        Operation::ReadMetadata { uri } => {
-            return decider
-                .authorize(EventKind::MetadataRead, uri, ReadMetadata, facts)
-                .await
-                .map(Authorized::Metadata);
-        }
-        Operation::Set { uri, value, expected } => {
-            let cas = expected.map(signed);
-            let change = match key(uri) {
-                Some(key) => Change::SetKey { key, value: SecretBytes::new(value.text().as_bytes().to_vec()), cas },
-                None => Change::write(to_stored(whole_value(*value).expose()), cas),
-            };
-            (EventKind::VersionCreated, uri, change)
-        }
-        Operation::Delete { uri, versions: None } => (EventKind::SecretDeleted, uri, Change::DeleteCurrent),
-        Operation::Delete { uri, versions: Some(versions) } => {
-            (EventKind::SecretDeleted, uri, Change::DeleteVersions(numbers(versions)))
-        }
-        Operation::Undelete { uri, versions } => (EventKind::SecretUndeleted, uri, Change::Undelete(numbers(versions))),
-        Operation::Destroy { uri, versions } => (EventKind::VersionDestroyed, uri, Change::Destroy(numbers(versions))),
-    };
-    let change = decider.authorize(kind, uri, change, facts).await?;
-    decider.precheck(uri, &change, SecretStore::check_existence(&change).await).await?;
-    Ok(Authorized::Change(change))
-}
+/// Bytes of values that one batch opens ahead for parameter rules. Those of later copies are checked when they run.
+const OPENED_AHEAD_BYTES_MAX: usize = 4 << 20;
 
-struct Decider<'c, 'a> {
+/// Decides about the operations of one batch.
+pub(super) struct Decider<'c, 'a> {
     context: &'c Context<'a>,
     authorizer: Authorizer<'a>,
+    purpose: Option<&'a str>,
+    opened_bytes: Cell<usize>,
 }
 
-impl<'a> Decider<'_, 'a> {
+impl<'c, 'a> Decider<'c, 'a> {
+    /// For a batch with this purpose.
+    ///
+    /// # Errors
+    /// The request has no token.
+    pub(super) fn new(context: &'c Context<'a>, purpose: Option<&'a str>) -> Result<Self, Refusal> {
+        Ok(Self {
+            context,
+            authorizer: context.authorizer()?.with_purpose(purpose),
+            purpose,
+            opened_bytes: Cell::new(0),
+        })
+    }
+
+    /// Decides about one operation. With `is_repeated` it was done before, so that its secret exists because of it.
+    ///
+    /// # Errors
+    /// It is not allowed, which has a record by then; or nothing can be decided.
+    pub(super) async fn decide(
+        &self,
+        operation: &'a Operation<'_>,
+        records: &'a Records,
+        is_repeated: bool,
+    ) -> Result<Authorized<'a>, Refusal> {
+        let [facts, ..] = &records.0;
+        let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
+        let (kind, uri, change) = match operation {
+            Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(self.copy(copy, records).await?))),
+            Operation::ReadMetadata { uri } => {
+                return self
+                    .authorize(EventKind::MetadataRead, uri, ReadMetadata, facts)
+                    .await
+                    .map(Authorized::Metadata);
+            }
+            Operation::Set { uri, value, expected } => {
+                let cas = expected.map(signed);
+                let change = match key(uri) {
+                    Some(key) => Change::SetKey { key, value: SecretBytes::new(value.text().as_bytes().to_vec()), cas },
+                    None => Change::write(to_stored(whole_value(*value).expose()), cas),
+                };
+                (EventKind::VersionCreated, uri, change)
+            }
+            Operation::Delete { uri, versions: None } => (EventKind::SecretDeleted, uri, Change::DeleteCurrent),
+            Operation::Delete { uri, versions: Some(versions) } => {
+                (EventKind::SecretDeleted, uri, Change::DeleteVersions(numbers(versions)))
+            }
+            Operation::Undelete { uri, versions } => {
+                (EventKind::SecretUndeleted, uri, Change::Undelete(numbers(versions)))
+            }
+            Operation::Destroy { uri, versions } => {
+                (EventKind::VersionDestroyed, uri, Change::Destroy(numbers(versions)))
+            }
+        };
+        let change = self.authorize(kind, uri, change, facts).await?;
+        if !is_repeated {
+            self.precheck(&change, SecretStore::check_existence(&change).await).await?;
+        }
+        Ok(Authorized::Change(change))
+    }
+
     async fn copy(&self, copy: &'a Copy, records: &'a Records) -> Result<AuthorizedCopy<'a>, Refusal> {
         let Records([read, write, metadata, delete, compare]) = records;
         let (from, to) = (&copy.from, &copy.to);
@@ -124,9 +149,8 @@ impl<'a> Decider<'_, 'a> {
         let is_export = tables.mounts.get(&format!("{}/", to.mount())).is_some_and(|mount| !mount.is_local());
         let reason = if is_export { Reason::Export } else { Reason::Copy };
         let read = self.authorize(EventKind::SecretPermit, from, Read::new(copy.version.clone(), reason), read).await?;
-        let first = self.first_write(copy, &read).await?;
-        let write = self.authorize(EventKind::VersionCreated, to, first, write).await?;
-        self.precheck(to, &write, SecretStore::check_existence(&write).await).await?;
+        let write =
+            self.authorize(EventKind::VersionCreated, to, Change::add_later(copy.expected.map(signed)), write).await?;
         let metadata = if copy.custom || copy.all {
             Some(self.authorize(EventKind::MetadataRead, from, ReadMetadata, metadata).await?)
         } else {
@@ -140,30 +164,26 @@ impl<'a> Decider<'_, 'a> {
         compare.borrow_mut().set(EventKind::SecretPermit, "read", "kv2");
         let current = Read::new(VersionSelector::Current, Reason::Copy);
         let compare = self.authorizer.with_record(compare).authorize_uri(to, current).ok();
+        // A copy that is there already needs no `update`, and `expected_version` keeps it from changing anything.
+        if !(write.is_create_only() && copy.expected == Some(0) && compare.is_some()) {
+            self.precheck(&write, SecretStore::check_existence(&write).await).await?;
+        }
         let authorized = AuthorizedCopy { copy, read, write, metadata, delete, compare };
+        self.precheck_value(&authorized).await?;
         self.precheck_history(&authorized).await?;
         Ok(authorized)
     }
 
-    /// The write with which the destination is authorized ahead. It has the source's value only if a parameter rule looks at it.
-    async fn first_write(&self, copy: &Copy, read: &Authorization<'_, Read>) -> Result<Change, Refusal> {
-        let path = format!("{}/data/{}", copy.to.mount(), copy.to.stored_path());
+    /// Shows the source's value to the parameter rules of the destination, if there are any.
+    async fn precheck_value(&self, authorized: &AuthorizedCopy<'_>) -> Result<(), Refusal> {
+        if self.opened_bytes.get() > OPENED_AHEAD_BYTES_MAX || !authorized.has_parameter_rules()? {
+            return Ok(());
+        }
+        let AuthorizedCopy { copy, read, write, .. } = authorized;
         // A source that cannot be read yet is reported when the operation runs.
-        let value = if self.authorizer.rights()?.reads_parameters(Verb::Create, &path)
-            || self.authorizer.rights()?.reads_parameters(Verb::Update, &path)
-        {
-            SecretStore::read_unless_gone(read).await.ok().flatten()
-        } else {
-            None
-        };
-        Ok(Change::AddVersions(Box::new(Versions {
-            values: vec![(1, value.unwrap_or_else(|| to_stored(b"{}")))],
-            current: 1,
-            keep_numbers: false,
-            labels: None,
-            classification: Attributes::UNSET.classification,
-            cas: copy.expected.map(signed),
-        })))
+        let Ok(Some(value)) = SecretStore::read_unless_gone(read).await else { return Ok(()) };
+        self.opened_bytes.set(self.opened_bytes.get() + value.expose().len());
+        self.precheck(write, write.reauthorize(Change::write(value, copy.expected.map(signed))).map(drop)).await
     }
 
     /// Checks the parts of a copy that depend on the versions and labels which the source has now.
@@ -174,19 +194,19 @@ impl<'a> Decider<'_, 'a> {
         let Ok(history) = SecretStore::history(metadata).await else { return Ok(()) };
         if copy.all {
             let others = || history.readable.iter().copied().filter(|number| *number != history.current);
-            self.precheck(&copy.from, read, SecretStore::authorize_versions(read, others()).map(drop)).await?;
+            self.precheck(read, SecretStore::authorize_versions(read, others()).map(drop)).await?;
             // An external store gets one write for each version.
             if !write.mount().is_local() && others().any(|number| number < history.current) {
-                self.precheck(&copy.to, write, write.check_existence(true)).await?;
+                self.precheck(write, write.check_existence(true)).await?;
             }
         }
         if copy.custom {
             let checked = SecretStore::check_labels(write, &history.labels, copy.expected == Some(0)).await;
-            self.precheck(&copy.to, write, checked).await?;
+            self.precheck(write, checked).await?;
         }
         if let Some(delete) = delete.as_ref().filter(|_| !history.undeleted.is_empty()) {
             let numbers = Change::DeleteVersions(history.undeleted.iter().copied().map(signed).collect());
-            self.precheck(&copy.from, delete, delete.reauthorize(numbers).map(drop)).await?;
+            self.precheck(delete, delete.reauthorize(numbers).map(drop)).await?;
         }
         Ok(())
     }
@@ -198,41 +218,33 @@ impl<'a> Decider<'_, 'a> {
         operation: O,
         facts: &'a RefCell<Facts>,
     ) -> Result<Authorization<'a, O>, Refusal> {
-        let action = operation.action();
-        facts.borrow_mut().set(kind, action.name(), "kv2");
+        facts.borrow_mut().set(kind, operation.action().name(), "kv2");
         match self.authorizer.with_record(facts).authorize_uri(uri, operation) {
-            Err(refusal) if refusal.is_about_an_item() => Err(self.refuse(uri, action, facts, refusal).await),
+            Err(refusal) if refusal.is_about_an_item() => Err(self.refuse(facts, refusal).await),
             authorized => authorized,
         }
     }
 
     /// Refuses the operation if a check ahead of it was denied. Any other failure is left to the operation itself.
-    async fn precheck<O: SecretOperation>(
+    async fn precheck<O>(
         &self,
-        uri: &SecretUri,
         authorization: &Authorization<'_, O>,
         checked: Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         match checked {
-            Err(refusal) if refusal.is_denial() => {
-                Err(self.refuse(uri, authorization.operation().action(), authorization.facts(), refusal).await)
-            }
+            Err(refusal) if refusal.is_denial() => Err(self.refuse(authorization.facts(), refusal).await),
             _ => Ok(()),
         }
     }
 
     /// Records a refusal, and remembers the first one for whoever asks why.
-    async fn refuse(
-        &self,
-        uri: &SecretUri,
-        action: keyward_cedar::Action,
-        facts: &RefCell<Facts>,
-        refusal: Refusal,
-    ) -> Refusal {
+    async fn refuse(&self, facts: &RefCell<Facts>, refusal: Refusal) -> Refusal {
         let (context, worker) = (self.context, self.context.worker);
         if context.facts().borrow().refused.is_none() {
-            let question = self.authorizer.question(uri, action);
-            let refused = worker.note_refused(self.authorizer.session(), context.request, None, Some(&question));
+            let question = facts.borrow().refused_question.clone();
+            let question = question.map(|question| Question { purpose: self.purpose, ..Question::clone(&question) });
+            let action = facts.borrow().action;
+            let refused = worker.note_refused(self.authorizer.session(), context.request, action, question.as_ref());
             context.note(|facts| facts.refused = Some(refused));
         }
         let recorded = worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));

@@ -14,7 +14,7 @@ use keyward_model::event::{EventKind, EventOutcome};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-use self::decide::{Authorized, Records, decide};
+use self::decide::{Authorized, Decider, Records};
 use self::input::{Batch, Operation};
 use self::run::Failed;
 use crate::core::context::Context;
@@ -37,18 +37,21 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
 }];
 
 async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
-    let authorizer = context.authorizer()?;
+    let session = context.session()?;
     Query::read(&context.request.query, &[])?;
     let known = ["operations", "continue_on_error", "atomic", "purpose"];
     let batch = Batch::read(Members::of(context.params.body(), &known)?)?;
-    let authorizer = authorizer.with_purpose(batch.purpose.as_deref());
+    let decider = Decider::new(context, batch.purpose.as_deref())?;
+    let mark = Mark::of(context.request, &session.key, &*context.keys()?);
     if let Some(purpose) = &batch.purpose {
         context.note(|facts| facts.tell_purpose(purpose));
     }
     let records: Vec<Records> = batch.operations.iter().map(|_| Records::of(context)).collect();
     let (mut proofs, mut refused) = (Vec::with_capacity(records.len()), Vec::new());
     for (index, (operation, records)) in batch.operations.iter().zip(&records).enumerate() {
-        let proof = match Box::pin(decide(context, authorizer, operation, records)).await {
+        let is_repeated =
+            mark.is_some_and(|mark| mark.part(index).done(context.worker).is_ok_and(|done| done.is_some()));
+        let proof = match Box::pin(decider.decide(operation, records, is_repeated)).await {
             Ok(proof) if batch.atomic && !proof.is_local() => Err(Refusal::explained(
                 Problem::PROVIDER_NOT_SUPPORTED,
                 "`atomic` is for secrets that stand in this server",
@@ -70,7 +73,7 @@ async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
         let proofs: Vec<_> = proofs.into_iter().flatten().collect();
         return all_or_none(context, &batch.operations, &proofs).await;
     }
-    let results = one_by_one(context, &batch, proofs, &records).await?;
+    let results = one_by_one(context, &batch, proofs, &records, mark).await?;
     Ok(Answer::bare(200, &json!({ "results": results })))
 }
 
@@ -80,8 +83,8 @@ async fn one_by_one(
     batch: &Batch<'_>,
     proofs: Vec<Result<Authorized<'_>, Refusal>>,
     records: &[Records],
+    mark: Option<Mark>,
 ) -> Result<Vec<Value>, Refusal> {
-    let mark = Mark::of(context.request, &context.session()?.key, &*context.keys()?);
     let (mut results, mut stopped, mut metadata_bytes) = (Vec::with_capacity(proofs.len()), false, 0);
     for (index, ((operation, proof), records)) in batch.operations.iter().zip(proofs).zip(records).enumerate() {
         let result = match proof {

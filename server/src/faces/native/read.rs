@@ -177,7 +177,7 @@ pub(super) async fn list(
             prefixes.push(uri);
             continue;
         }
-        let record = if call.is_elsewhere() { None } else { SecretStore::listed_record(&listing, &name)? };
+        let record = if call.is_elsewhere() { None } else { SecretStore::listed_record(&listing, &name).await? };
         secrets.push(match record {
             Some(record) => json!({ "uri": uri, "secretId": record.id.to_uuid() }),
             None => json!({ "uri": uri }),

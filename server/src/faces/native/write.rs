@@ -45,7 +45,7 @@ pub(super) async fn apply(context: &Context<'_>, call: &Understood) -> Result<An
                 invalid("`expected_version` must be a number: this secret or mount demands it")
             }
             ChangeError::Kv(KvError::CasMismatch) => Refusal::Problem(Problem::CAS_MISMATCH),
-            ChangeError::Lifecycle(error) => refused(&error, || authorization.may(ReadMetadata)),
+            ChangeError::Lifecycle(error) => refused(&error, || authorization.may(&ReadMetadata)),
             other => other.into(),
         })
     };

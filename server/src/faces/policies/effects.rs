@@ -142,7 +142,7 @@ async fn places(
         if mount.is_local()
             && let Some(listing) = context.authorizer()?.try_authorize(mount, "", List::Folder)?
         {
-            let names = SecretStore::list_local(&listing)?;
+            let names = SecretStore::list(&listing).await?;
             for folder in names.iter().filter(|name| name.ends_with('/')).take(FOLDERS_MAX) {
                 let mut place = root.clone();
                 escape(folder, &mut place);

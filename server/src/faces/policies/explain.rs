@@ -66,6 +66,9 @@ pub(super) fn explain(context: &Context<'_>) -> Result<Answer, Refusal> {
     told["determining"] = determining.collect();
     told["near_misses"] = near.collect();
     told["hint"] = json!(why.hint(&question));
+    if let Some(cause) = why.other_route.as_ref().filter(|_| why.outcome == Outcome::NotPermitted) {
+        told["other_route"] = json!(cause);
+    }
     let (operation, path) = (question.acl.0, &*question.acl.1);
     told["acl"] = acl(context, &somebody, operation, path)?;
     told["needs"] = json!(missing(context, &somebody, why.outcome, operation, path)?);

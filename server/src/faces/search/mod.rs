@@ -42,7 +42,9 @@ async fn search(context: &Context<'_>) -> Result<Answer, Refusal> {
     if let Some(prefix) = &search.prefix {
         context.note(|facts| facts.tell_secret(references::of_uri(&keys, &prefix.to_string())));
         // For a caller without any right there, a missing mount looks like an empty one.
-        if mounts.is_empty() && authorizer.rights()?.reach(&format!("{}/", prefix.mount())) {
+        if !tables.mounts.iter().any(|mount| search.is_in(mount))
+            && authorizer.rights()?.reach(&format!("{}/", prefix.mount()))
+        {
             return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
         }
     }

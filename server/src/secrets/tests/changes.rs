@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::on_a_node;
+use crate::testing::{answer, on_a_node, request_with};
 
 const READ_SOURCE: &str = r#"path "secret/data/source" { capabilities = ["read"] }
     path "secret/metadata/source" { capabilities = ["read"] }"#;
@@ -136,5 +136,106 @@ fn undeleting_a_whole_secret_obeys_parameter_rules_on_versions() {
         token(worker, "app", policy).await;
         let path = format!("secrets/{}/undelete", id_of(worker, "db").await);
         assert_eq!(call(worker, "app", "POST", &path, &json!({})).await.0, 403);
+    });
+}
+
+#[test]
+fn setting_one_key_needs_patch_or_the_right_to_read_the_others() {
+    on_a_node(async |worker, _| {
+        for path in ["db", "egress"] {
+            write(worker, path, &["value"]).await;
+        }
+        let classify = format!("secrets/{}/classification", id_of(worker, "egress").await);
+        root(worker, "PUT", &classify, &json!({ "classification": 2, "egressOnly": true })).await;
+        for (caller, capabilities, plain, egress_only) in [
+            ("update", r#""update""#, 403, 403),
+            ("both", r#""read", "update""#, 200, 409),
+            ("patch", r#""patch""#, 200, 200),
+        ] {
+            token(worker, caller, &format!("path \"secret/data/*\" {{ capabilities = [{capabilities}] }}")).await;
+            assert_eq!(bulk(worker, caller, set("db#host", "other", Value::Null)).await, plain, "{caller}");
+            assert_eq!(bulk(worker, caller, set("egress#host", "other", Value::Null)).await, egress_only, "{caller}");
+            assert_eq!(bulk(worker, caller, set("new#host", "other", Value::Null)).await, 403, "{caller}");
+        }
+    });
+}
+
+#[test]
+fn disabling_a_version_obeys_parameter_rules() {
+    on_a_node(async |worker, _| {
+        write(worker, "db", &["one", "two"]).await;
+        let policy =
+            r#"path "secret/metadata/*" { capabilities = ["update"] allowed_parameters = { custom_metadata = [] } }"#;
+        token(worker, "labeller", policy).await;
+        let path = format!("secrets/{}/versions/1/disable", id_of(worker, "db").await);
+        assert_eq!(call(worker, "labeller", "POST", &path, &json!({})).await.0, 403);
+    });
+}
+
+#[test]
+fn a_move_does_not_take_a_partial_copy_for_a_whole_one() {
+    on_a_node(async |worker, _| {
+        write(worker, "history", &["one", "two"]).await;
+        write(worker, "labelled", &["one"]).await;
+        label(worker, "labelled", "red").await;
+        for from in ["history", "labelled"] {
+            let (partial, whole) = (format!("{from}-partial"), format!("{from}-whole"));
+            assert_eq!(bulk(worker, "root", copy(from, &partial, &json!({}))).await, 200);
+            assert_eq!(bulk(worker, "root", copy(from, &partial, &json!({ "op": "move" }))).await, 409, "{from}");
+            let all = json!({ "all_versions": true, "custom_metadata": true });
+            assert_eq!(bulk(worker, "root", copy(from, &whole, &all)).await, 200, "{from}");
+            assert_eq!(bulk(worker, "root", copy(from, &whole, &json!({ "op": "move" }))).await, 200, "{from}");
+        }
+    });
+}
+
+#[test]
+fn a_caller_with_create_alone_can_repeat_a_request() {
+    on_a_node(async |worker, _| {
+        write(worker, "source", &["value"]).await;
+        token(worker, "app", r#"path "secret/data/*" { capabilities = ["create", "read"] }"#).await;
+        let body = json!({ "operations": [set("new", "one", Value::Null)] }).to_string();
+        for _ in 0..2 {
+            assert_eq!(bulk(worker, "app", copy("source", "copy", &json!({}))).await, 200);
+            let repeated =
+                request_with(worker, &[("x-vault-token", "app"), ("idempotency-key", "once")], "POST", "bulk", &body);
+            assert_eq!(answer(worker, repeated).await.1["results"][0]["version"], 1);
+        }
+        assert_eq!(bulk(worker, "app", copy("new", "copy", &json!({}))).await, 409);
+        assert_eq!(metadata(worker, "copy").await["current_version"], 1);
+    });
+}
+
+#[test]
+fn a_refusal_names_the_route_that_caused_it() {
+    on_a_node(async |worker, _| {
+        for (path, team) in [("source", "red"), ("old", "blue")] {
+            write(worker, path, &["value"]).await;
+            label(worker, path, team).await;
+        }
+        let policy = r#"path "secret/data/*" { capabilities = ["create", "update", "read", "delete"] }
+            path "secret/metadata/*" { capabilities = ["read"] }
+            path "secret/delete/*" { capabilities = ["deny"] }"#;
+        token(worker, "app", policy).await;
+        let batch = |operation| json!({ "operations": [operation] });
+        let with_labels = json!({ "custom_metadata": true, "expected_version": null });
+        for (method, path, body, hint) in [
+            (
+                "POST",
+                "bulk".to_owned(),
+                batch(copy("source", "old", &with_labels)),
+                "needs `update` on secret/metadata/old",
+            ),
+            (
+                "POST",
+                "bulk".to_owned(),
+                batch(copy("source", "new", &json!({ "op": "move" }))),
+                "denies secret/delete/source",
+            ),
+            ("DELETE", format!("secrets/{}", id_of(worker, "old").await), Value::Null, "denies secret/delete/old"),
+        ] {
+            let (_, problem) = call(worker, "app", method, &path, &body).await;
+            assert!(problem["hint"].as_str().is_some_and(|text| text.contains(hint)), "{hint}: {problem}");
+        }
     });
 }

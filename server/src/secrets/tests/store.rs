@@ -96,10 +96,10 @@ fn versions_are_written_read_deleted_and_removed() {
         let versions: Vec<_> = metadata.versions.iter().map(|version| (version.number, version.destroyed)).collect();
         assert_eq!(versions, [(1, false), (2, true), (3, false)]);
 
-        let list = |folder| SecretStore::list_local(&store.authorize(folder, List::Folder)).unwrap();
-        assert_eq!([list(""), list("app/"), list("no/")], [vec!["app/"], vec!["db"], vec![]]);
+        let list = async |folder| SecretStore::list(&store.authorize(folder, List::Folder)).await.unwrap();
+        assert_eq!([list("").await, list("app/").await, list("no/").await], [vec!["app/"], vec!["db"], vec![]]);
         store.change("app/db", Change::Remove).await.unwrap();
-        assert!(list("app/").is_empty());
+        assert!(list("app/").await.is_empty());
     });
 }
 

@@ -103,3 +103,64 @@ fn a_wildcard_does_not_open_denied_metadata_through_routes_that_vault_lacks() {
         assert_eq!(call(worker, "promoter", "POST", "secret/aliases/prod/db", &alias).await.0, 204);
     });
 }
+
+#[test]
+fn a_wildcard_opens_no_more_than_narrower_rules_on_the_usual_routes() {
+    on_a_node(async |worker, _| {
+        root(worker, "POST", "sys/mounts/mail-aliases", &json!({ "type": "kv-v2" })).await;
+        for value in ["one", "two"] {
+            root(worker, "POST", "mail-aliases/data/ro/x", &json!({ "data": { "k": value } })).await;
+        }
+        let policy = r#"path "mail-aliases/*" { capabilities = ["read", "list", "update"] }
+            path "mail-aliases/data/ro/*" { capabilities = ["read"] }
+            path "mail-aliases/metadata/ro/*" { capabilities = ["read"] }"#;
+        token(worker, "app", policy).await;
+        let roll_back = json!({ "alias": "current", "version": 1, "expected_previous_version": 2 });
+        assert_eq!(call(worker, "app", "POST", "mail-aliases/aliases/ro/x", &roll_back).await.0, 403);
+        assert_eq!(call(worker, "app", "LIST", "mail-aliases/detailed-metadata/ro/", &Value::Null).await.0, 403);
+        assert_eq!(get(worker, "app", "mail-aliases/aliases/ro/x").await.0, 200);
+
+        let asked = json!({ "subject": "policy:app", "action": "promote", "uri": "keyward+kv2://mail-aliases/ro/x" });
+        let explained = root(worker, "POST", "policies/explain", &asked).await;
+        assert_eq!(explained["decision"], "deny");
+        assert!(explained["other_route"].as_str().unwrap().contains("wildcard"), "{explained}");
+        let asked = json!({ "path": "mail-aliases/aliases/ro/x" });
+        let (_, capabilities) = call(worker, "app", "POST", "sys/capabilities-self", &asked).await;
+        assert_eq!(capabilities["capabilities"], json!(["read"]));
+    });
+}
+
+#[test]
+fn an_alias_does_not_pass_a_parameter_rule_on_version() {
+    on_a_node(async |worker, _| {
+        write(worker, "prod/db", &["old", "current"]).await;
+        token(
+            worker,
+            "app",
+            r#"path "secret/data/*" { capabilities = ["read"] denied_parameters = { version = [] } }"#,
+        )
+        .await;
+        for path in ["secret/data/prod/db", "secrets/prod/db"] {
+            assert_eq!(get(worker, "app", &format!("{path}?alias=previous")).await.0, 403, "{path}");
+            assert_eq!(get(worker, "app", &format!("{path}?alias=current")).await.0, 200, "{path}");
+        }
+        token(
+            worker,
+            "aliases",
+            r#"path "secret/data/*" { capabilities = ["read"] allowed_parameters = { alias = [] } }"#,
+        )
+        .await;
+        assert_eq!(get(worker, "aliases", "secret/data/prod/db?alias=previous").await.0, 200);
+    });
+}
+
+#[test]
+fn rules_see_no_version_in_kv_version_1() {
+    on_a_node(async |worker, _| {
+        root(worker, "POST", "sys/mounts/flat", &json!({ "type": "kv" })).await;
+        root(worker, "POST", "flat/db", &json!({ "k": "value" })).await;
+        token(worker, "app", r#"path "flat/*" { capabilities = ["read"] }"#).await;
+        rule(worker, "deny", "app", &["read"], "flat/*", json!({ "aliases": ["current"] })).await;
+        assert_eq!(get(worker, "app", "flat/db?alias=previous").await.0, 403);
+    });
+}

@@ -110,7 +110,7 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, R
 /// That the secrets of a mount stand in a store that they can be had from.
 fn check_store(mount: &Mount) -> Result<(), Refusal> {
     let place = quote(&mount.path);
-    if mount.engine.is_some_and(|engine| engine.names.is_some()) {
+    if mount.has_secrets() && mount.is_local() {
         return Err(Refusal::malformed(format!("the secrets of {place} stand here already")));
     }
     if !mount.has_uris() {
