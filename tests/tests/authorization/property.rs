@@ -1,0 +1,101 @@
+//! Random ACL policies and rules.
+
+use keyward_tests::suite::Chance;
+
+use crate::callers::{Credential, Kind};
+use crate::policy::{ACTIONS, CAPABILITIES, Condition, Constraint, Effect, PURPOSE, Policy};
+
+const FOLDERS: &[&str] = &["", "", "dev/", "prod/", "prod/inner/"];
+const FAMILIES: &[&str] = &[
+    "data",
+    "data",
+    "data",
+    "metadata",
+    "metadata",
+    "metadata",
+    "detailed-metadata",
+    "subkeys",
+    "aliases",
+    "delete",
+    "undelete",
+    "destroy",
+];
+
+pub(crate) fn kind(chance: &mut Chance, number: usize) -> Kind {
+    let mut policy = Policy::default();
+    // Most purely random policies permit next to nothing, so two of three begin with broad rights.
+    match chance.below(3) {
+        0 => policy = policy.path("", &subset(chance, CAPABILITIES)),
+        1 => policy = policy.rule(Effect::Permit, &subset(chance, ACTIONS), "", None),
+        _ => {}
+    }
+    for _ in 0..=chance.below(6) {
+        policy = with_acl_path(chance, policy);
+    }
+    for _ in 0..chance.below(4) {
+        policy = with_rule(chance, policy);
+    }
+    let credential = pick(chance, &[Credential::Token, Credential::Token, Credential::ProvenToken]);
+    Kind { name: format!("random {number}"), policy, credential }
+}
+
+fn with_acl_path(chance: &mut Chance, policy: Policy) -> Policy {
+    use Constraint::{
+        AllowedParameter, DeniedOldValue, DeniedParameter, ListFilter, PaginationLimit, RequiredParameter,
+    };
+    let family = pick(chance, FAMILIES);
+    let prefix = format!("{family}/{}", pick(chance, FOLDERS));
+    let constraints: &[Constraint] = match family {
+        "data" => &[
+            AllowedParameter("data"),
+            AllowedParameter("options"),
+            DeniedParameter("data"),
+            DeniedParameter("version"),
+            DeniedParameter("alias"),
+            DeniedOldValue,
+            RequiredParameter("options"),
+        ],
+        "metadata" => &[DeniedParameter("custom_metadata"), ListFilter, PaginationLimit(1), PaginationLimit(2)],
+        "delete" | "undelete" | "destroy" => &[DeniedParameter("versions")],
+        _ => &[],
+    };
+    match chance.below(4) {
+        0 => policy.deny(&prefix),
+        1 if !constraints.is_empty() => policy.constrained(&prefix, CAPABILITIES, pick(chance, constraints)),
+        _ => policy.path(&prefix, &subset(chance, CAPABILITIES)),
+    }
+}
+
+fn with_rule(chance: &mut Chance, policy: Policy) -> Policy {
+    let effect = pick(chance, &[Effect::Permit, Effect::Permit, Effect::Forbid]);
+    let mut conditions = vec![
+        Condition::Purpose(PURPOSE),
+        Condition::Purpose("debug"),
+        Condition::Channel("native"),
+        Condition::Channel("vault"),
+        Condition::SinceLongAgo,
+        Condition::UntilLongAgo,
+    ];
+    // These describe a read; other actions have no key or version to test.
+    let mut of_reads = vec![Condition::Key, Condition::Alias("current"), Condition::Alias("next")];
+    if effect == Effect::Permit {
+        conditions.push(Condition::SenderBinding);
+        of_reads.push(Condition::VersionPinned);
+    }
+    let folder = pick(chance, FOLDERS);
+    match chance.below(3) {
+        0 => policy.rule(effect, &["read"], folder, Some(pick(chance, &of_reads))),
+        1 => policy.rule(effect, &subset(chance, ACTIONS), folder, Some(pick(chance, &conditions))),
+        _ => policy.rule(effect, &subset(chance, ACTIONS), folder, None),
+    }
+}
+
+fn pick<T: Copy>(chance: &mut Chance, choices: &[T]) -> T {
+    choices[chance.below(choices.len() as u64) as usize]
+}
+
+/// About three quarters of the choices, and at least one.
+fn subset(chance: &mut Chance, choices: &[&'static str]) -> Vec<&'static str> {
+    let certain = pick(chance, choices);
+    choices.iter().copied().filter(|choice| *choice == certain || chance.below(4) > 0).collect()
+}

@@ -1,0 +1,46 @@
+//! Endpoints that reach many secrets at once and have rights of their own.
+
+use serde_json::{Value, json};
+
+use super::{Check, Mounts, OWN_KV2, Route};
+use crate::fixture::{KV1, KV2, STORE_KV1, STORE_KV2, Target, UNKNOWN_ID};
+use crate::http::Request;
+
+const STORES: Mounts = &[STORE_KV2, STORE_KV1];
+
+pub(super) fn routes() -> Vec<Route> {
+    let restore = |folder: &Target, _: &Target| {
+        Request::new("POST", "sys/restore/secrets").query("path", &format!("{}/{}", folder.mount.name, folder.path))
+    };
+    let import = format!("sys/import/{UNKNOWN_ID}");
+    let mut routes = vec![
+        Route::new("folder restore", &[KV2, KV1], "write", restore, Check::Restore),
+        refused("GET", "sys/mounts/<mount>/migration", STORES, None),
+        refused("GET", "sys/mounts/<mount>/store", STORES, None),
+        refused("POST", "sys/mounts/<mount>/store", STORES, Some(json!({ "mount": "other" }))),
+        refused("POST", "sys/mounts/<mount>/tune", &[KV1], Some(json!({ "options": { "version": "2" } }))),
+        refused("DELETE", "sys/mounts/<mount>", OWN_KV2, None),
+        refused("POST", "sys/remount", OWN_KV2, Some(json!({ "from": "secret", "to": "moved" }))),
+        refused("GET", &import, OWN_KV2, None),
+        refused("POST", &import, OWN_KV2, Some(json!({}))),
+        refused("POST", &format!("{import}/names"), OWN_KV2, Some(json!({}))),
+        refused("POST", &format!("{import}/items"), OWN_KV2, Some(json!({ "items": [] }))),
+        refused("GET", "sys/storage/raft/snapshot", OWN_KV2, None),
+        refused("POST", "sys/storage/raft/snapshot", OWN_KV2, None),
+        refused("POST", "sys/storage/raft/snapshot-force", OWN_KV2, None),
+        refused("POST", "audit/resolve", OWN_KV2, Some(json!({ "uri": "secret/dev/" }))),
+    ];
+    for step in ["plan", "copy", "verify", "switch", "back", "cancel", "finish"] {
+        let route = refused("POST", "sys/mounts/<mount>/migration", STORES, Some(json!({ "step": step })));
+        routes.push(Route { name: format!("migration step {step}"), ..route });
+    }
+    routes
+}
+
+fn refused(verb: &'static str, path: &str, mounts: Mounts, body: Option<Value>) -> Route {
+    let (name, path) = (format!("{verb} {}", path.replace(UNKNOWN_ID, "<source>")), path.to_owned());
+    let request = move |target: &Target, _: &Target| {
+        body.iter().fold(Request::new(verb, path.replace("<mount>", target.mount.name)), Request::json)
+    };
+    Route::new(name, &[], "", request, Check::Operator).unsupported_on(mounts)
+}
