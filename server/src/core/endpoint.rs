@@ -8,7 +8,7 @@ use std::pin::Pin;
 
 use keyward_cedar::{Action, Attributes};
 use keyward_model::event::EventKind;
-use keyward_model::{Id, Table};
+use keyward_model::{Id, SecretUri, Table};
 use keyward_policy::{Operation, Parameters};
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Params;
@@ -48,6 +48,8 @@ pub struct Endpoint {
     pub told: Told,
     /// Looks at the parameters before the caller's token is looked at.
     pub before_token: Option<BeforeToken>,
+    /// For the audit record of a caller who is refused before the handler reads the body.
+    pub first_secret: Option<FirstSecret>,
     /// Whether a request takes no use of a token with limited uses.
     pub spares_use: Option<fn(&Request, &Params<'_>, &Token) -> bool>,
     /// Whether there is something at the path already: a first write needs `create`, a later one `update`.
@@ -60,6 +62,8 @@ pub struct Endpoint {
 
 /// Refuses a request by its parameters alone.
 pub type BeforeToken = fn(&Worker, &Request, &Params<'_>) -> Result<(), Refusal>;
+/// The first secret or folder that a body names, and the action on it.
+pub type FirstSecret = fn(&Params<'_>) -> Option<(SecretUri, Action)>;
 /// Whether there is something at a path below a mount.
 pub type Exists = fn(&Worker, &Session, &Mount, &str) -> Result<bool, Refusal>;
 
@@ -190,6 +194,7 @@ impl Endpoint {
         changes: false,
         told: Told::new(EventKind::SysRead, "", ""),
         before_token: None,
+        first_secret: None,
         spares_use: None,
         exists: None,
         looks: false,

@@ -153,7 +153,13 @@ impl Cell<'_> {
         }
         for (fault, request) in comparisons {
             let other = self.comparing.send(&self.oracle.caller.login, &request);
-            if comparable(&other).replace(&missing.path, &target.path) != comparable(refusal) {
+            // A valid token gets `TENANT_MOUNT_MISMATCH` for a URI without a mount, with the status of any other refusal.
+            let differs = if fault == Fault::TellsMount && self.credential().is_valid() {
+                other.status != refusal.status
+            } else {
+                comparable(&other).replace(&missing.path, &target.path) != comparable(refusal)
+            };
+            if differs {
                 self.fail(fault, format!("but {request} -> {}", comparable(&other)));
             }
         }

@@ -111,9 +111,26 @@ impl Worker {
         action: Option<&'static str>,
         question: Option<&Question<'_>>,
     ) -> Arc<Refused> {
+        self.remember(session, request, action, question, false)
+    }
+
+    /// The same for a secret that the request named by its id. A hint would show that the id exists, so only a caller who may
+    /// read the metadata gets one.
+    pub fn note_refused_by_id(&self, session: &Session, request: &Request, question: &Question<'_>) -> Arc<Refused> {
+        self.remember(session, request, None, Some(question), true)
+    }
+
+    fn remember(
+        &self,
+        session: &Session,
+        request: &Request,
+        action: Option<&'static str>,
+        question: Option<&Question<'_>>,
+        by_id: bool,
+    ) -> Arc<Refused> {
         let matter = question.and_then(|question| {
             // Without it the refusal stands all the same.
-            let found = self.matter(session, request, question);
+            let found = self.matter(session, request, question, by_id);
             found.inspect_err(|refusal| tracing::warn!(?refusal, "a refusal cannot be explained")).ok()
         });
         let refused = Arc::new(Refused {
@@ -128,7 +145,13 @@ impl Worker {
         refused
     }
 
-    fn matter(&self, session: &Session, request: &Request, question: &Question<'_>) -> Result<Matter, Refusal> {
+    fn matter(
+        &self,
+        session: &Session,
+        request: &Request,
+        question: &Question<'_>,
+        by_id: bool,
+    ) -> Result<Matter, Refusal> {
         let why = self.why(session, Some(request), question, Look::Quick)?;
         let hint = why.hint(question).unwrap_or_else(|| {
             "an ACL policy permits it under conditions that do not hold: on parameters, or on wrapping".to_owned()
@@ -145,7 +168,7 @@ impl Worker {
                 .map(|miss| (cut(&miss.id), miss.wants.iter().take(RULES_MAX).map(|text| cut(text)).collect()))
                 .collect(),
             hint: Some(cut(&hint)),
-            hinted: self.may_see(session, question)? || self.reaches(session, question)?,
+            hinted: self.may_see(session, question)? || (!by_id && self.reaches(session, question)?),
             rules_version: self.tables()?.rules.version,
         })
     }

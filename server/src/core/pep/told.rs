@@ -15,6 +15,7 @@ use crate::core::decision::Question;
 use crate::core::decision::refused::Refused;
 use crate::core::endpoint::Act;
 use crate::core::record::Facts;
+use crate::core::references;
 use crate::core::refusal::{Problem, Refusal};
 use crate::core::request::{Face, Request};
 use crate::core::route::Route;
@@ -52,6 +53,11 @@ pub(super) fn note(worker: &Worker, request: &Request, refusal: &Refusal, facts:
 /// Adds the secret and the action to the record of a caller who was refused before its request was read.
 fn name_secret(worker: &Worker, request: &Request, facts: &mut Facts) {
     let (route, Ok(params)) = (Route::find(worker, request), request.parameters()) else { return };
+    if let Some((uri, action)) = route.endpoint.first_secret.and_then(|first| first(&params)) {
+        let Ok(keys) = worker.app.barrier.keyring() else { return };
+        (facts.action, facts.engine) = (Some(action.name()), Some(route.endpoint.told.engine));
+        return facts.tell_secret(references::of_uri(&keys, &uri.to_string()));
+    }
     let named = RefCell::new(Facts::new(request.id, request.received, Some(request.source), request.face.channel()));
     named.borrow_mut().tell(&route);
     // A malformed request names what it can.
@@ -66,34 +72,39 @@ fn name_secret(worker: &Worker, request: &Request, facts: &mut Facts) {
 /// What was refused; `None` if that was no secret.
 fn find(worker: &Worker, request: &Request, facts: &Facts) -> Option<Arc<Refused>> {
     let session = worker.session(request.token()?).ok()??;
-    if let Some(question) = &facts.refused_question {
-        let purpose = facts.details.as_ref().and_then(|details| details.purpose_of_use.as_deref());
-        return Some(worker.note_refused(
-            &session,
-            request,
-            None,
-            Some(&Question { purpose, ..Question::clone(question) }),
-        ));
-    }
     let (route, params) = (Route::find(worker, request), request.parameters().ok()?);
     let (is_call, is_secret) = (matches!(route.endpoint.act, Act::Call(_)), route.endpoint.told.secret);
-    if !is_call && !is_secret {
+    if !is_call && !is_secret && facts.refused_question.is_none() {
         return None;
     }
     let anew = RefCell::new(Facts::new(request.id, request.received, Some(request.source), request.face.channel()));
     anew.borrow_mut().tell(&route);
-    let Ok(target) = canonicalise(worker, request, &params, route, &anew) else {
+    let target = canonicalise(worker, request, &params, route, &anew);
+    let call = target.as_ref().ok().and_then(|target| target.call.as_ref());
+    let by_id = call.is_some_and(|call| call.secret().1.is_some());
+    let note = |question: &Question<'_>| {
+        if by_id {
+            worker.note_refused_by_id(&session, request, question)
+        } else {
+            worker.note_refused(&session, request, None, Some(question))
+        }
+    };
+    if let Some(question) = &facts.refused_question {
+        let purpose = facts.details.as_ref().and_then(|details| details.purpose_of_use.as_deref());
+        return Some(note(&Question { purpose, ..Question::clone(question) }));
+    }
+    let Ok(target) = &target else {
         // An id of no secret is refused like that of one that the caller may not use.
         return is_call.then(|| worker.note_refused(&session, request, anew.borrow().action, None));
     };
     let tables = worker.tables().ok()?;
-    let question = verdict::question(&tables.mounts, request, &params, &target)?;
+    let question = verdict::question(&tables.mounts, request, &params, target)?;
     let sender = match &facts.token {
         Some(token) if token.jkt.is_some() => Sender::Dpop,
         Some(token) if token.x5t.is_some() => Sender::Mtls,
         _ => Sender::Unbound,
     };
-    Some(worker.note_refused(&session, request, None, Some(&Question { sender, ..question })))
+    Some(note(&Question { sender, ..question }))
 }
 
 /// Adds to a refusal what its caller may know: in a problem document, or in header fields on Vault's paths.

@@ -1,10 +1,12 @@
 //! What a request for several operations may say.
 
+use keyward_cedar::Action;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, unescape};
+use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
 
-use crate::core::authorization::VersionSelector;
+use crate::core::authorization::{ReadMetadata, SecretOperation, VersionSelector};
 use crate::core::refusal::{Problem, Refusal};
 use crate::faces::input::{Members, invalid, purpose};
 
@@ -89,6 +91,19 @@ impl<'a> Batch<'a> {
             purpose: purpose(body)?,
         })
     }
+}
+
+/// The secret and the action of the first operation.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
+    let first = params.body()?.raw().get("operations")?.elements().next()?;
+    Some(match Operation::read(first).ok()? {
+        Operation::Set { uri, .. } => (uri, Action::Write),
+        Operation::Delete { uri, .. } => (uri, Action::Delete),
+        Operation::Undelete { uri, .. } => (uri, Action::Undelete),
+        Operation::Destroy { uri, .. } => (uri, Action::Destroy),
+        Operation::ReadMetadata { uri } => (uri, ReadMetadata.action()),
+        Operation::Copy(copy) => (copy.from, Action::Read),
+    })
 }
 
 impl<'a> Operation<'a> {

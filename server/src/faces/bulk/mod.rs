@@ -32,6 +32,7 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
     at: "",
     guard: Guard::Own,
     told: Told::new(EventKind::Bulk, "", "kv2"),
+    first_secret: Some(input::first_secret),
     act: Act::Later(|context, _| Box::pin(bulk(context))),
     ..Endpoint::WRITE
 }];

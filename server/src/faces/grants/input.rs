@@ -3,6 +3,7 @@
 use keyward_cedar::Action;
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
+use keyward_wire::fields::Params;
 use keyward_wire::gotext::is_printable;
 use keyward_wire::json::{Kind, Raw};
 
@@ -30,6 +31,13 @@ const WORD_BYTES_MAX: usize = 128;
 /// A canonical URI of a secret. It is refused if it is written in another way, not cleaned.
 pub(super) fn uri(text: &str) -> Result<SecretUri, Refusal> {
     Ok(SecretUri::parse(text, Form::Secret)?)
+}
+
+/// The secret of a request for one grant, or of the first item of a batch.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
+    let body = params.body()?.raw();
+    let item = body.get("items").map_or(Some(body), |items| items.elements().next())?;
+    Some((uri(&item.get("uri")?.string()?).ok()?, Action::Read))
 }
 
 /// What a grant can be for.

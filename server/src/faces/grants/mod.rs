@@ -35,6 +35,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "grants.create",
         at: "",
         told: Told::new(EventKind::GrantIssued, "read", "grants"),
+        first_secret: Some(input::first_secret),
         act: Act::Later(|context, _| Box::pin(create(context))),
         ..WRITE
     },
@@ -42,6 +43,7 @@ const ENDPOINTS: &[Endpoint] = &[
         name: "grants.batch",
         at: "batch",
         told: Told::new(EventKind::GrantIssued, "read", "grants"),
+        first_secret: Some(input::first_secret),
         act: Act::Later(|context, _| Box::pin(batch(context))),
         ..WRITE
     },

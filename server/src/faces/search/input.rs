@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use keyward_cedar::Action;
 use keyward_crypto::Keyring;
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_model::{Id, SecretUri as Uri};
+use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
 
 use crate::core::mounts::Mount;
@@ -47,6 +49,12 @@ pub(super) fn seal(keyring: &Keyring, position: &SearchPosition) -> String {
 fn open(keyring: &Keyring, sealed: &str) -> Option<SearchPosition> {
     let (names, sealed) = (keyring.names(), BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?);
     serde_json::from_slice(&names.open(names.folder(Id::ZERO, PLACES), &sealed).ok()?).ok()
+}
+
+/// The folder that is searched.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(Uri, Action)> {
+    let prefix = params.body()?.raw().get("prefix")?.string()?;
+    Some((SecretUri::parse(&prefix, Form::Prefix).ok()?, Action::List))
 }
 
 impl Search {

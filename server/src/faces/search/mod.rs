@@ -29,6 +29,7 @@ pub const ENDPOINT: Endpoint = Endpoint {
     verbs: &[Operation::Update],
     guard: Guard::Own,
     told: Told::new(EventKind::Listed, "list", "kv2"),
+    first_secret: Some(input::first_secret),
     act: Act::Later(|context, _| Box::pin(search(context))),
     ..Endpoint::READ
 };
