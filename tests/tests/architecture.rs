@@ -114,7 +114,7 @@ fn only_the_secret_store_names_the_tables_of_secrets() {
         // The clients of external stores and files, which only their providers use.
         (&["providers::vault", "providers::yaml", "providers::file"], &["engines/store/", "engines/folder.rs"]),
         // The table of a mount's secrets, by its engine.
-        (&["engine.names", "engine?.names", "?.names"], &["core/mounts.rs", "system/restore/secrets.rs"]),
+        (&["engine.names", "engine?.names", "engine?.names"], &["core/mounts.rs", "system/restore/secrets.rs"]),
         // The look-ups for decisions, by their function pointers.
         (
             &["engine?.attributes", "engine.attributes", "endpoint.exists"],

@@ -217,9 +217,8 @@ impl<'a> AuthorizedCopy<'a> {
     /// versions and labels that were asked for. Labels that an interrupted copy left out are sent now.
     async fn complete_earlier_copy(&self) -> Result<bool, Failed> {
         let Some(compare) = &self.compare else { return Ok(false) };
-        let (Some(there), Some(here)) = (recorded_read(compare).await, recorded_read(&self.read).await) else {
-            return Ok(false);
-        };
+        let Some(there) = recorded_read(compare).await else { return Ok(false) };
+        let Some(here) = recorded_read(&self.read).await else { return Ok(false) };
         if !is_same(there.data.expose(), here.data.expose()) {
             return Ok(false);
         }

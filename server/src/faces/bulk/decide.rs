@@ -169,17 +169,21 @@ impl<'c, 'a> Decider<'c, 'a> {
             self.precheck(&write, SecretStore::check_existence(&write).await).await?;
         }
         let authorized = AuthorizedCopy { copy, read, write, metadata, delete, compare };
-        self.precheck_value(&authorized).await?;
+        self.precheck_value(&authorized, &authorized.read).await?;
         self.precheck_history(&authorized).await?;
         Ok(authorized)
     }
 
-    /// Shows the source's value to the parameter rules of the destination, if there are any.
-    async fn precheck_value(&self, authorized: &AuthorizedCopy<'_>) -> Result<(), Refusal> {
+    /// Shows a value of the source to the parameter rules of the destination, if there are any.
+    async fn precheck_value(
+        &self,
+        authorized: &AuthorizedCopy<'_>,
+        read: &Authorization<'_, Read>,
+    ) -> Result<(), Refusal> {
         if self.opened_bytes.get() > OPENED_AHEAD_BYTES_MAX || !authorized.has_parameter_rules()? {
             return Ok(());
         }
-        let AuthorizedCopy { copy, read, write, .. } = authorized;
+        let AuthorizedCopy { copy, write, .. } = authorized;
         // A source that cannot be read yet is reported when the operation runs.
         let Ok(Some(value)) = SecretStore::read_unless_gone(read).await else { return Ok(()) };
         self.opened_bytes.set(self.opened_bytes.get() + value.expose().len());
@@ -194,7 +198,16 @@ impl<'c, 'a> Decider<'c, 'a> {
         let Ok(history) = SecretStore::history(metadata).await else { return Ok(()) };
         if copy.all {
             let others = || history.readable.iter().copied().filter(|number| *number != history.current);
-            self.precheck(read, SecretStore::authorize_versions(read, others()).map(drop)).await?;
+            match SecretStore::authorize_versions(read, others()) {
+                Ok(pinned) => {
+                    // An external store does not get pending versions.
+                    let last = if write.mount().is_local() { u64::MAX } else { history.current };
+                    for (_, version) in pinned.range(..=last) {
+                        self.precheck_value(authorized, version).await?;
+                    }
+                }
+                Err(refusal) => self.precheck(read, Err(refusal)).await?,
+            }
             // An external store gets one write for each version.
             if !write.mount().is_local() && others().any(|number| number < history.current) {
                 self.precheck(write, write.check_existence(true)).await?;

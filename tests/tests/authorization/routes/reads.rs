@@ -225,7 +225,9 @@ fn wrapped_value(oracle: &Oracle<'_>, secret: &Target) -> Expected {
 /// Like `GET data/`, the answer has the labels as well.
 fn subkeys(oracle: &Oracle<'_>, secret: &Target, selector: Selector) -> Expected {
     let verdict = if secret.mount.is_versioned() {
-        oracle.by_policy(secret, ("subkeys", "read"), "read", selector)
+        // An alias also obeys the parameter rules of `data/` on `version`.
+        let is_limited = matches!(selector, Alias(_)) && oracle.constraint(secret, "data").is_some();
+        oracle.by_policy(secret, ("subkeys", "read"), "read", selector).optional_if(is_limited)
     } else {
         oracle.value(secret, selector).verdict()
     };
