@@ -78,7 +78,7 @@ impl SecretStore {
     /// `all` every other readable version.
     ///
     /// # Errors
-    /// That version has no value; the caller may not read another one; the values would not fit into the command.
+    /// The version has no value; the caller may not read another one; the values would not fit into the command.
     pub fn take_versions(
         draft: &mut Draft<'_>,
         read: &Authorization<'_, Read>,

@@ -36,14 +36,14 @@ pub enum Origin<'a> {
     ExternalStore,
     /// A snapshot of Vault.
     Snapshot {
-        /// Who changed the secret there.
+        /// The authors of the changes in the other store.
         authors: &'a Authors,
         /// More values follow in another request. Until then their versions are left out.
         partial: bool,
     },
 }
 
-/// Who changed an imported secret.
+/// The author of a change to an imported secret.
 #[derive(Debug, Default)]
 pub struct Authors {
     /// The last change.

@@ -139,7 +139,11 @@ impl Cell<'_> {
             matches!(self.route.check, Check::Write(_))
                 && (differs("data") || differs("metadata") || oracle.value(target, Selector::Current).authorized)
         };
-        let may_know = self.knows(target) || (!is_by_id && (target.stem == EGRESS || tells_by_write()));
+        // Parameter rules see the version behind an alias. A reader of the current value knows the secret anyway.
+        let tells_by_read =
+            || request.to_string().contains("alias=") && oracle.value(target, Selector::Current).authorized;
+        let may_know =
+            self.knows(target) || (!is_by_id && (target.stem == EGRESS || tells_by_write() || tells_by_read()));
         let mut comparisons = Vec::new();
         if !may_know {
             comparisons.push((Fault::TellsExistence, request));

@@ -61,7 +61,9 @@ fn no_route_differs_from_the_plain_kv_route() {
 
 #[test]
 fn no_route_differs_under_random_policies() {
-    let mut chance = Chance::announced("authorization");
+    // The usual run has a fixed seed, so that its result depends on the code alone.
+    let explores = suite::long() || std::env::var_os("KEYWARD_SEED").is_some();
+    let mut chance = if explores { Chance::announced("authorization") } else { Chance::seeded(1) };
     let count = if suite::long() { 100 } else { 5 };
     let mut kinds: Vec<_> = (0..count).map(|number| property::kind(&mut chance, number)).collect();
     kinds.retain(|kind| is_selected("KEYWARD_CALLER", &kind.name));

@@ -79,7 +79,14 @@ impl Oracle<'_> {
         {
             return Verdict::Refused;
         }
-        let by_rule = Verdict::of(self.has_rule(Effect::Permit, action, target, selector));
+        // No rule permits these actions beside a `deny` on any of their paths.
+        let families: &[&str] = match action {
+            "destroy" => &["data", "metadata", "destroy"],
+            "promote" | "administer" => &["data", "metadata"],
+            _ => &[],
+        };
+        let is_open = !families.iter().any(|family| self.is_denied(target, family));
+        let by_rule = Verdict::of(is_open && self.has_rule(Effect::Permit, action, target, selector));
         self.by_acl(target, family, capability).or(by_rule).and(self.despite_deny(target, family, capability))
     }
 
@@ -183,8 +190,17 @@ impl Oracle<'_> {
     }
 
     pub(crate) fn by_acl(&self, target: &Target, family: &str, capability: &str) -> Verdict {
-        let block = self.block(target, family);
-        block.map_or(Verdict::Refused, |block| Verdict::of(block.has(capability)).optional_if(block.is_conditional()))
+        let Some(block) = self.block(target, family).filter(|block| block.has(capability)) else {
+            return Verdict::Refused;
+        };
+        // Vault has no such routes, so a wildcard opens them only as far as the usual ones are open.
+        let is_by_wildcard = ["aliases", "detailed-metadata"].contains(&family) && block.prefix.is_empty();
+        let updates = |family| self.block(target, family).is_some_and(|block| block.has("update"));
+        match capability {
+            "update" if is_by_wildcard => Verdict::of(updates("data") || updates("metadata")),
+            _ if is_by_wildcard => self.by_acl(target, "metadata", capability),
+            _ => Verdict::Allowed.optional_if(block.is_conditional()),
+        }
     }
 
     pub(crate) fn is_denied(&self, target: &Target, family: &str) -> bool {

@@ -396,19 +396,28 @@ fn concurrent_creates_do_not_overwrite_each_other() {
 #[test]
 fn a_copy_that_a_parameter_rule_refuses_sends_no_version() {
     in_front_of_a_store(async |worker, _| {
-        for (path, value) in
-            [("secret/data/a", "old"), ("secret/data/a", "bad"), ("secret/data/a", "new"), ("legacy/data/a", "live")]
-        {
-            assert_eq!(post(worker, path, &json!({ "data": { "k": value } })).await.0, 200);
+        // The large versions exceed what a batch checks before it begins.
+        let large = "x".repeat(900_000);
+        let writes = [
+            ("secret/data/small", vec!["old", "bad", "new"]),
+            ("secret/data/large", [vec![large.as_str(); 6], vec!["bad", "new"]].concat()),
+            ("legacy/data/a", vec!["live"]),
+        ];
+        for (path, values) in writes {
+            for value in values {
+                assert_eq!(post(worker, path, &json!({ "data": { "k": value } })).await.0, 200);
+            }
         }
         let policy = r#"path "secret/*" { capabilities = ["read"] }
             path "legacy/data/*" { capabilities = ["create", "update"] denied_parameters = { data = [{ k = "bad" }] } }"#;
-        let copy = json!({ "op": "copy", "from": "keyward+kv2://secret/a", "to": "openbao+kv2://legacy/a",
-            "all_versions": true, "expected_version": null });
-        let body = json!({ "operations": [copy] }).to_string();
-        let (_, answer) = ask(worker, token_with(worker, policy).await, "POST", "bulk", &body).await;
-        assert_eq!(answer["results"][0]["code"], "ACCESS_DENIED", "{answer}");
-        assert_eq!(ask(worker, "root", "GET", "legacy/data/a", "").await.1["data"]["data"]["k"], "live");
+        let token = token_with(worker, policy).await;
+        for (source, status, list) in [("small", 403, "errors"), ("large", 200, "results")] {
+            let copy = json!({ "op": "copy", "from": format!("keyward+kv2://secret/{source}"),
+                "to": "openbao+kv2://legacy/a", "all_versions": true, "expected_version": null });
+            let (got, answer) = ask(worker, token, "POST", "bulk", &json!({ "operations": [copy] }).to_string()).await;
+            assert_eq!((got, &answer[list][0]["code"]), (status, &json!("ACCESS_DENIED")), "{answer}");
+            assert_eq!(ask(worker, "root", "GET", "legacy/data/a", "").await.1["data"]["data"]["k"], "live");
+        }
     });
 }
 

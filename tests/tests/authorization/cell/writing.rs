@@ -127,7 +127,9 @@ impl Cell<'_> {
         // An `egressOnly` secret is refused where a missing one is not found.
         let meets_guard =
             secret.stem == EGRESS && oracle.value(&Target::new(KV2, "dev/b", ""), Selector::Current).authorized;
-        self.knows(secret) || lists_all || meets_guard
+        // A write with `cas` tells whether the secret exists.
+        let updates = oracle.change(secret, &Change::write("update", NEW, None)) != Verdict::Refused;
+        self.knows(secret) || lists_all || meets_guard || updates
     }
 
     /// Makes a secret differ from the backup. KV version 1 restores only missing secrets.

@@ -120,7 +120,7 @@ fn bulk_writes() -> Vec<Route> {
         routes.extend([
             bulk.route("set, new", kv2, "write", set("", Some(0)), create(Some(0))),
             bulk.route("set", kv2, "write", set("", Some(2)), update(Some(2))),
-            bulk.route("set of a key", kv2, "write", set("#value", Some(2)), update(Some(2))),
+            bulk.route("set of a key", kv2, "write", set("#value", Some(2)), write(Setup::Plain, UPDATED, set_key)),
             bulk.route("delete", kv2, "delete", delete, like(Change::delete(), Setup::Plain, &["v2"])),
             bulk.route(
                 "delete of a version",
@@ -192,6 +192,14 @@ fn like(change: Change, setup: Setup, changes: &[&'static str]) -> Check {
 
 fn native_delete(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
     oracle.change(secret, &Change::delete()).and(oracle.versions_not_denied(secret))
+}
+
+/// Setting one key keeps the others: it equals a `PATCH`, or a read and a write.
+fn set_key(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
+    let write = Change::write("update", NEW, Some(2));
+    let patch = Change { verb: "PATCH", capability: "patch", ..write.clone() };
+    let read_and_write = oracle.value(secret, Selector::Current).verdict().and(oracle.change(secret, &write));
+    oracle.change(secret, &patch).or(read_and_write)
 }
 
 pub(super) fn bulk_delete(oracle: &Oracle<'_>, secret: &Target) -> Verdict {
