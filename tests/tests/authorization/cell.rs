@@ -142,8 +142,11 @@ impl Cell<'_> {
         // Parameter rules see the version behind an alias. A reader of the current value knows the secret anyway.
         let tells_by_read =
             || request.to_string().contains("alias=") && oracle.value(target, Selector::Current).authorized;
-        let may_know =
-            self.knows(target) || (!is_by_id && (target.stem == EGRESS || tells_by_write() || tells_by_read()));
+        // Without `read`, a key can be set only in a new secret. The same right tells existence by `cas`.
+        let tells_by_key =
+            || self.route.name.ends_with("set of a key") && oracle.by_acl(target, "data", "create") != Verdict::Refused;
+        let is_told = || target.stem == EGRESS || tells_by_write() || tells_by_read() || tells_by_key();
+        let may_know = self.knows(target) || (!is_by_id && is_told());
         let mut comparisons = Vec::new();
         if !may_know {
             comparisons.push((Fault::TellsExistence, request));
