@@ -17,8 +17,8 @@ mod upload;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyward_model::OsEntropy;
 use keyward_model::{Id, Secret};
-use keyward_server::clock::OsEntropy;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Url;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};

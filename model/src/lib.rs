@@ -12,6 +12,8 @@ pub mod time;
 
 pub mod entropy;
 
+pub mod system;
+
 pub mod row;
 
 pub mod command;
@@ -27,4 +29,5 @@ pub use id::Id;
 pub use row::{Row, StateSum, Table, VersionBlob};
 pub use secret::{Secret, SecretBytes, Wipe};
 pub use secret_uri::{SecretUri, UriError};
+pub use system::{OsEntropy, SystemClock};
 pub use time::{Clock, Fraction, ManualClock, Timestamp};

@@ -26,7 +26,6 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
 use crate::build;
-use crate::clock::{OsEntropy, SystemClock};
 use crate::cluster::heads;
 use crate::config::{Config, ConfigError, Durability, SealKind};
 use crate::core::app::{App, Applied, Failure, OpenedRows, Worker};
@@ -51,6 +50,7 @@ use crate::peers::node::{self, ClusterError};
 use crate::peers::{pending, rows, waiting};
 use crate::tls::{Acceptor, TlsError};
 use crate::{auth, house, system};
+use keyward_model::{OsEntropy, SystemClock};
 
 pub use crate::boot::inspect::inspect;
 pub use crate::boot::unseal::{kind_in_folder, unseal_by_key_file};

@@ -8,8 +8,6 @@
 
 pub mod build;
 
-pub mod clock;
-
 pub mod config;
 
 pub mod destination;

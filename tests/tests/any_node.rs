@@ -2,7 +2,7 @@
 
 use keyward_dpop::Key;
 use keyward_model::Clock as _;
-use keyward_server::clock::{OsEntropy, SystemClock};
+use keyward_model::{OsEntropy, SystemClock};
 use keyward_tests::client::{Client, Response};
 use keyward_tests::cluster::Cluster;
 use serde_json::json;

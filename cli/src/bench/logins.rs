@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_model::SystemClock;
 use keyward_model::{Clock as _, Secret};
-use keyward_server::clock::SystemClock;
 use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 

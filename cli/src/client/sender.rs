@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use keyward_dpop::{Key, KeyError};
 use keyward_model::Clock as _;
-use keyward_server::clock::{OsEntropy, SystemClock};
+use keyward_model::{OsEntropy, SystemClock};
 use reqwest::header::{HeaderMap, HeaderValue};
 
 use super::header::header;

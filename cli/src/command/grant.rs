@@ -12,8 +12,8 @@ mod read;
 mod words;
 
 use clap::{Args, Subcommand};
+use keyward_model::SystemClock;
 use keyward_model::{Clock as _, Timestamp};
-use keyward_server::clock::SystemClock;
 use keyward_wire::duration;
 
 use super::{Session, secret};

@@ -15,12 +15,12 @@ use keyward_state::seal;
 use keyward_storage::Store;
 
 use super::BootError;
-use crate::clock::SystemClock;
 use crate::config::Config;
 use crate::identity::Identity;
 use crate::peers::node::ClusterError;
 use crate::peers::recovery::Recovery;
 use crate::peers::rows::{self, NodeRow};
+use keyward_model::SystemClock;
 
 /// A stopped node, held so that it cannot be started meanwhile.
 pub struct Stopped {

@@ -12,7 +12,6 @@ use super::renewal;
 use crate::boot::recovery::Stopped;
 use crate::boot::tests::ask;
 use crate::boot::{self, Running};
-use crate::clock::{OsEntropy, SystemClock};
 use crate::config::{Config, Listen, Tls};
 use crate::core::pep::UNSETTLED_MIN;
 use crate::core::record::Facts;
@@ -24,6 +23,7 @@ use crate::peers::guest::{self, JoinError};
 use crate::peers::tls::{Lane, Trust};
 use crate::peers::token::JoinToken;
 use crate::peers::wire::{Renew, Why};
+use keyward_model::{OsEntropy, SystemClock};
 
 /// Turns of 50 ms that something may take.
 const TURNS_MAX: usize = 1200;

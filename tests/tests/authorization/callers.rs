@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use keyward_dpop::Key;
 use keyward_model::Clock as _;
-use keyward_server::clock::{OsEntropy, SystemClock};
+use keyward_model::{OsEntropy, SystemClock};
 use keyward_tests::client::Response;
 use keyward_tests::cluster::SETTLE_MAX;
 use keyward_tests::suite;

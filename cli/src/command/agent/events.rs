@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use keyward_server::clock::OsEntropy;
+use keyward_model::OsEntropy;
 use serde_json::Value;
 
 use super::state::{Change, State};

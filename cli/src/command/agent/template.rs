@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use keyward_model::Clock as _;
-use keyward_server::clock::{OsEntropy, SystemClock};
+use keyward_model::{OsEntropy, SystemClock};
 use serde_json::json;
 
 use self::command::Command;

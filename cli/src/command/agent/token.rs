@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
+use keyward_model::OsEntropy;
 use keyward_model::Secret;
-use keyward_server::clock::OsEntropy;
 use serde_json::{Value, json};
 
 use super::cause;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keyward_audit::search::{Filter, Note};
+use keyward_model::SystemClock;
 use keyward_model::{Clock as _, Timestamp};
-use keyward_server::clock::SystemClock;
 use keyward_server::core::token::SessionName;
 use keyward_wire::duration;
 use serde_json::Value;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use keyward_model::Clock as _;
-use keyward_server::clock::SystemClock;
+use keyward_model::SystemClock;
 use keyward_server::config::{Config, SealKind};
 use keyward_server::key_file::{self, KeyFileError};
 use keyward_server::{boot, files};

@@ -1,7 +1,7 @@
 //! What the nodes say about themselves. Every request may fail; the rest is still asked.
 
 use keyward_model::Clock as _;
-use keyward_server::clock::SystemClock;
+use keyward_model::SystemClock;
 use reqwest::Url;
 use serde_json::Value;
 

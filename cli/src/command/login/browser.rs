@@ -13,7 +13,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use keyward_model::Id;
-use keyward_server::clock::OsEntropy;
+use keyward_model::OsEntropy;
 use keyward_wire::fields::parse_bool;
 use reqwest::Url;
 use serde_json::{Value, json};

@@ -29,7 +29,7 @@ use std::time::Instant;
 
 use clap::Args;
 use keyward_model::Clock as _;
-use keyward_server::clock::SystemClock;
+use keyward_model::SystemClock;
 use keyward_server::import::{Begin, Hidden, Known, Source};
 use keyward_snapshot::Snapshot;
 use serde_json::json;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use keyward_model::SystemClock;
 use keyward_model::{Id, Timestamp};
 use keyward_server::backup::Summary;
-use keyward_server::clock::SystemClock;
 use keyward_server::config::Config;
 use keyward_server::destination::{Destination, EXTENSION, Location, Name};
 use tempfile::TempDir;

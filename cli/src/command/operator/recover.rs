@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use keyward_model::Timestamp;
+use keyward_model::{OsEntropy, SystemClock};
 use keyward_server::boot::BootError;
 use keyward_server::boot::recovery::{Other, Role, Stopped};
-use keyward_server::clock::{OsEntropy, SystemClock};
 use reqwest::Url;
 use serde_json::{Value, json};
 

@@ -4,11 +4,11 @@ use rustls_pki_types::PrivateKeyDer;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use crate::clock::SystemClock;
 use crate::config::LEAF_S;
 use crate::peers::authority::{Authority, Subject};
 use crate::peers::certificate::Applicant;
 use keyward_model::Clock as _;
+use keyward_model::SystemClock;
 
 const CLUSTER: Id = Id([1; 16]);
 

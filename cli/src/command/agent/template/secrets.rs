@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keyward_model::Clock as _;
-use keyward_server::clock::{OsEntropy, SystemClock};
+use keyward_model::{OsEntropy, SystemClock};
 use reqwest::Url;
 use serde_json::{Map, Value, json};
 

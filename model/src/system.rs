@@ -1,6 +1,6 @@
-//! The only ambient reads of time and chance in the server. Everything else takes them as arguments.
+//! The operating system's clock and randomness. All other code takes a [`Clock`] and an [`Entropy`] as arguments.
 
-use keyward_model::{Clock, Entropy, Timestamp};
+use crate::{Clock, Entropy, Timestamp};
 
 /// The operating system's wall clock.
 #[derive(Debug, Default)]
