@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use keyward_server::build::{API_VERSION, VERSION};
+use keyward_node::build::API_VERSION;
+use keyward_node::build::VERSION;
 
 /// Which program the caller expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

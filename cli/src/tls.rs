@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use keyward_model::Secret;
-use keyward_server::files::read_text;
+use keyward_node::files::read_text;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;

@@ -1,7 +1,6 @@
 //! From a configuration to a serving node, and back to a clean stop.
 
 mod inspect;
-mod unseal;
 
 pub mod recovery;
 
@@ -13,10 +12,36 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use keyward_audit::{Journal, JournalError};
+use keyward_cluster::heads;
+use keyward_cluster::unseal::automatic::{UnsealError, kind_in_folder, unseal_by_key_file};
+use keyward_core::audit::outcomes::Outcomes;
+use keyward_core::audit::record::Facts;
+use keyward_core::audit::stream::AuditStream;
+use keyward_core::error::Refusal;
+use keyward_core::error::failure::Failure;
+use keyward_core::formats;
+use keyward_core::identity::token;
+use keyward_core::identity::token::{Token, TokenKind};
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::events::Events;
+use keyward_core::runtime::observer::{Applied, Observed};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::{Mount, accessor_of};
+use keyward_core::tables::{mounts, policies};
 use keyward_model::event::{EventKind, EventOutcome, LogPlace};
-use keyward_model::{Clock, Entropy, Id, Secret, SecretBytes};
+use keyward_model::{Clock, Entropy, Id, OsEntropy, Secret, SecretBytes, SystemClock};
+use keyward_node::config::{Config, ConfigError, Durability, SealKind};
+use keyward_node::identity::{Identity, IdentityError};
+use keyward_node::key_file::KeyFileError;
+use keyward_node::tls::{Acceptor, TlsError};
+use keyward_node::{build, files, identity, key_file, limits};
+use keyward_peers::authority::Authority;
+use keyward_peers::dialer::Members;
+use keyward_peers::node::ClusterError;
+use keyward_peers::{Cluster, node, pending, rows, waiting};
 use keyward_raft::fs::OsFs;
 use keyward_raft::{Candidacy, Node, REMOVED, StartError, Timing};
+use keyward_secrets::engines::{cubbyhole, kv2};
 use keyward_state::idempotency::Remembered;
 use keyward_state::keys::KeySlot;
 use keyward_state::seal::{self, NewSeal};
@@ -25,35 +50,9 @@ use keyward_storage::{Store, StoreError};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
-use crate::build;
-use crate::cluster::heads;
-use crate::config::{Config, ConfigError, Durability, SealKind};
-use crate::core::app::{App, Applied, Failure, OpenedRows, Worker};
-use crate::core::audit_stream::AuditStream;
-use crate::core::events::Events;
-use crate::core::formats;
-use crate::core::mounts::{self, Mount};
-use crate::core::policies;
-use crate::core::record::{Facts, Outcomes};
-use crate::core::refusal::Refusal;
-use crate::core::token::{self, Token, TokenKind};
-use crate::engines::{cubbyhole, kv2};
-use crate::files;
-use crate::http::serve::{self, Serving};
-use crate::identity::{self, Identity, IdentityError};
-use crate::key_file::{self, KeyFileError};
-use crate::limits;
-use crate::peers::Cluster;
-use crate::peers::authority::Authority;
-use crate::peers::dialer::Members;
-use crate::peers::node::{self, ClusterError};
-use crate::peers::{pending, rows, waiting};
-use crate::tls::{Acceptor, TlsError};
-use crate::{auth, house, system};
-use keyward_model::{OsEntropy, SystemClock};
-
 pub use crate::boot::inspect::inspect;
-pub use crate::boot::unseal::{kind_in_folder, unseal_by_key_file};
+use crate::http::serve::{self, Serving};
+use crate::{plugins, sys};
 
 /// Free space below which writes are refused: what the state database, its write-ahead log and a checkpoint may still
 /// need for the writes that are under way. Should that not do, they wait for space.
@@ -99,6 +98,9 @@ pub enum BootError {
     /// The seal.
     #[error("{0}")]
     Seal(String),
+    /// Unsealing by the key file.
+    #[error(transparent)]
+    Unseal(#[from] UnsealError),
     /// TLS.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -212,7 +214,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let audit_stream = audit_stream.map_err(|source| BootError::File { path: "thread".into(), source })?;
     let store_options = keyward_storage::Options::default();
     let store = Store::open(&config.data.join("state"), &store_options)?;
-    system::restore::staging::clean(&store);
+    sys::restore::staging::clean(&store);
     if !keyward_storage::compiled::is_compiled_for_speed()? {
         tracing::warn!(
             "reads of several clients at once are slow with this binary, and what is destroyed may stay in the database file for \
@@ -220,19 +222,16 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
              whose .cargo/config.toml says how SQLite is compiled"
         );
     }
-    let copies = Arc::new(OpenedRows::default());
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
     *generations.repeats() = Remembered::of_state(&store.reader()?)?;
     generations.note_time(store.reader()?.newest()?);
     let failure = Arc::new(Failure::default());
-    let outcomes = Arc::new(Outcomes::new(Arc::clone(&journal), Arc::clone(&failure)));
+    let observed = Observed::new(Outcomes::new(Arc::clone(&journal), Arc::clone(&failure)));
     let fail = Arc::clone(&failure);
-    let remembered = Arc::clone(&copies);
     let observer = Applied::new(
         Arc::clone(&generations),
         Arc::clone(&keys),
-        Arc::clone(&copies),
-        Arc::clone(&outcomes),
+        observed.clone(),
         Box::new(move |error| fail.stop(error)),
     );
     let held = store.reader()?.meta()?.applied.map_or(0, |at| at.index);
@@ -266,8 +265,8 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     }
     // Before anything is added: the log would make good for some of what is missing.
     heads::check_own(&journal, &store.reader()?).map_err(BootError::AuditCut)?;
-    make_audit_good(&node, held, &outcomes)?;
-    recall_events(&node, held, &remembered.events)?;
+    make_audit_good(&node, held, &observed.outcomes)?;
+    recall_events(&node, held, &observed.events)?;
     let barrier = Arc::new(Barrier::new(node, Arc::clone(&clock), Arc::clone(&entropy), generations, keys));
     // A backup that was installed without keys knows only the key files of its old nodes.
     if !cluster.restore().is_some_and(|restore| restore.sealed) {
@@ -286,7 +285,8 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     if cluster.trust().is_some() || cluster.discovery().is_some() {
         cluster.open(&barrier, &store).map_err(|source| BootError::NodePort { source })?;
     }
-    let app = App::new(barrier, cluster, copies, config, store, outcomes, &house::REGISTRY);
+    let app = App::new(barrier, cluster, observed, config, store);
+    plugins::REGISTRY.install(&app);
     let app = Arc::new(app.with_tls(tls.clone()).with_audit_stream(audit_stream));
     let made = on_this_thread(&app, async |worker| {
         note_start(&worker).await;
@@ -424,7 +424,7 @@ pub async fn initialise(
             }
             let text = keyward_policy::DEFAULT_POLICY.to_owned();
             policies::put(draft, &policies::Stored::new("default", text, draft.now()))?;
-            put_root_token(draft, &root_token, dev.is_some())
+            token::put_root_token(draft, &root_token, dev.is_some())
         })
         .await;
     if let Err(refusal) = written {
@@ -432,22 +432,6 @@ pub async fn initialise(
         return Err(refusal);
     }
     Ok(Initialised { keys, recovery_keys, root_token })
-}
-
-/// Puts a token with root's rights in place that never ends.
-///
-/// # Errors
-/// A row cannot be read.
-pub(crate) fn put_root_token(draft: &mut Draft<'_>, text: &Secret<String>, has_lease: bool) -> Result<(), Refusal> {
-    let now = draft.now();
-    let (path, name) = if has_lease { ("auth/token/create", "token") } else { ("auth/token/root", "root") };
-    let root = Token {
-        display_name: name.into(),
-        issued: has_lease.then_some(now),
-        ..Token::new(TokenKind::Service, path, vec!["root".into()], now, draft.entropy())
-    };
-    let key = token::key_of(draft.keyring(), text.expose());
-    token::put(draft, &key, &root, b"")
 }
 
 fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
@@ -480,22 +464,15 @@ fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
         told: 0,
     };
     let mut out = vec![
-        mount("sys/", system::ENGINE.kind, "system endpoints used for control, policy and debugging", "system", None),
+        mount("sys/", sys::ENGINE.kind, "system endpoints used for control, policy and debugging", "system", None),
         mount("cubbyhole/", cubbyhole::ENGINE.kind, "per-token private secret storage", "cubbyhole", None),
-        mount("auth/token/", auth::token::ENGINE.kind, "token based credentials", "auth_token", None),
+        mount("auth/token/", keyward_auth::token::ENGINE.kind, "token based credentials", "auth_token", None),
     ];
     if dev {
         let options = BTreeMap::from([("version".to_owned(), "2".to_owned())]);
         out.push(mount("secret/", kv2::KIND, "key/value secret storage", "kv", Some(options)));
     }
     out
-}
-
-/// `kv_1a2b3c4d`.
-pub fn accessor_of(prefix: &str, entropy: &dyn Entropy) -> String {
-    let mut random = [0; 4];
-    entropy.fill(&mut random);
-    format!("{prefix}_{}", hex::encode(random))
 }
 
 /// Sizes of the log.

@@ -6,7 +6,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use keyward_core::audit::outcomes::Outcomes;
+use keyward_core::pipeline::pep;
+use keyward_core::pipeline::registry::Registry;
+use keyward_core::request::{Head, Request};
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::observer::{Applied, Observed};
+use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, ManualClock, Secret, SeededEntropy, Timestamp};
+use keyward_node::config::Config;
+use keyward_node::identity::Identity;
 use keyward_raft::fs::OsFs;
 use keyward_raft::{Fresh, Node, Timing};
 use keyward_state::keys::KeySlot;
@@ -17,13 +26,6 @@ use serde_json::Value;
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::boot::{self, Dev};
-use crate::config::Config;
-use crate::core::app::{App, Applied, OpenedRows, Worker};
-use crate::core::pep;
-use crate::core::record::Outcomes;
-use crate::core::registry::Registry;
-use crate::core::request::{Head, Request};
-use crate::identity::Identity;
 
 /// Runs `test` on a worker of a node that serves nobody and runs no jobs, with a root token `root` and a clock that stands.
 pub(crate) fn on_a_node(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
@@ -32,7 +34,7 @@ pub(crate) fn on_a_node(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
 
 /// The same with another configuration than the default one.
 pub(crate) fn on_a_node_with(set: impl FnOnce(&mut Config), test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
-    on_a_node_of(&crate::house::REGISTRY, set, test);
+    on_a_node_of(&crate::plugins::REGISTRY, set, test);
 }
 
 /// The same with other engines.
@@ -47,16 +49,14 @@ pub(crate) fn on_a_node_of(
     let clock = Arc::new(ManualClock::new(Timestamp(1_700_000_000_000_000_000)));
     let entropy = Arc::new(SeededEntropy::new(7));
     let identity = Identity::of_folder(&config.data, &*entropy).unwrap();
-    let cluster = Arc::new(crate::peers::Cluster::of_folder(&config, &identity, &*entropy).unwrap());
+    let cluster = Arc::new(keyward_peers::Cluster::of_folder(&config, &identity, &*entropy).unwrap());
     let journal = Arc::new(boot::open_journal(&config, identity).unwrap());
     let store_options = keyward_storage::Options::default();
     let store = Store::open(&config.data.join("state"), &store_options).unwrap();
-    let copies = Arc::new(OpenedRows::default());
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
-    let outcomes = Arc::new(Outcomes::new(Arc::clone(&journal), Arc::default()));
+    let observed = Observed::new(Outcomes::new(Arc::clone(&journal), Arc::default()));
     let failed = Box::new(|error: &str| panic!("{error}"));
-    let observer =
-        Applied::new(Arc::clone(&generations), Arc::clone(&keys), Arc::clone(&copies), Arc::clone(&outcomes), failed);
+    let observer = Applied::new(Arc::clone(&generations), Arc::clone(&keys), observed.clone(), failed);
     let options = keyward_raft::Options {
         dir: config.data.join("log"),
         node_id: cluster.number(),
@@ -71,9 +71,10 @@ pub(crate) fn on_a_node_of(
         address: String::new(),
     };
     let node = Node::start(options, store.clone(), Arc::new(observer)).unwrap();
-    outcomes.open();
+    observed.outcomes.open();
     let barrier = Arc::new(Barrier::new(node, clock.clone(), entropy, generations, keys));
-    let app = Arc::new(App::new(barrier, cluster, copies, config, store, outcomes, registry));
+    let app = Arc::new(App::new(barrier, cluster, observed, config, store));
+    registry.install(&app);
     let worker = Worker::shared(Arc::clone(&app)).unwrap();
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default()).unwrap();
     runtime.block_on(async {

@@ -17,9 +17,12 @@ use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, unescape
 use keyward_model::{Id, Row, SeededEntropy, Table, Timestamp, command};
 use keyward_policy::{Acl, Ask, Operation, Subject};
 use keyward_providers::yaml::Tree;
-use keyward_server::auth::jose::{Jwt, KeySet, Leeway};
-use keyward_server::core::request::Head;
-use keyward_server::destination::{Location, Name};
+use keyward_auth::jose::Jwt;
+use keyward_auth::jose::KeySet;
+use keyward_auth::jose::Leeway;
+use keyward_core::request::Head;
+use keyward_node::config::Location;
+use keyward_backup::destination::Name;
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 
@@ -57,7 +60,7 @@ pub const TARGETS: &[Target] = &[
 /// A backup file; and a manifest, totals and a part, one a line, in an archive whose checksums fit.
 pub fn backup(bytes: &[u8]) {
     for file in [bytes, &backup_of(bytes)] {
-        if let Ok(summary) = keyward_server::backup::check(file) {
+        if let Ok(summary) = keyward_backup::format::check(file) {
             assert_eq!(summary.bytes, file.len() as u64, "all of a sound backup was read");
         }
     }
@@ -86,7 +89,7 @@ fn backups() -> Vec<Vec<u8>> {
     let [blob, row] = ["\x01\x01\x01w\x01p", "\0\x05\x01k\x01\0\0\x01\x01\x01b"]
         .map(|part| format!("{manifest}\n{totals}\n{part}").into_bytes());
     let file = backup_of(&blob);
-    keyward_server::backup::check(&file[..]).unwrap();
+    keyward_backup::format::check(&file[..]).unwrap();
     vec![file, blob, row]
 }
 

@@ -10,7 +10,8 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Instant;
 
-use keyward_server::backup::{self, BackupError};
+use keyward_backup::format;
+use keyward_backup::format::BackupError;
 use keyward_tests::client::Client;
 use keyward_tests::cluster::{Cluster, SETTLE_MAX};
 use keyward_tests::server::{ROOT, Server, binary};
@@ -365,8 +366,8 @@ fn bad_backups_and_a_kill_change_nothing() {
     let flipped = |at: usize| [&file[..at], &[file[at] ^ 1], &file[at + 1..]].concat();
     // The ten bytes of the gzip header say nothing about the content.
     for at in (10..file.len()).step_by(13).chain(file.len() - 13..file.len()) {
-        assert!(matches!(backup::check(&file[..at]), Err(BackupError::Cut(_))), "cut at {at}");
-        assert!(backup::check(&flipped(at)[..]).is_err(), "flipped at {at}");
+        assert!(matches!(format::check(&file[..at]), Err(BackupError::Cut(_))), "cut at {at}");
+        assert!(format::check(&flipped(at)[..]).is_err(), "flipped at {at}");
     }
     let changed = |member: usize, change: &dyn Fn(&mut Vec<u8>)| {
         let mut members = archive::members(&file);

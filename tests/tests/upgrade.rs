@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use keyward_server::build::FORMAT;
+use keyward_node::build::FORMAT;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::load::{self, Load, Targets, Watch};
 use keyward_tests::server::{binary, older_binary};

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::path::Path;
 
 use keyward_model::SecretBytes;
-use keyward_server::backup::{KEY_HEADER, MEDIA_TYPE};
+use keyward_backup::format::KEY_HEADER;
+use keyward_backup::format::MEDIA_TYPE;
 use zeroize::Zeroizing;
 
 use super::header::header;

@@ -18,11 +18,17 @@ use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Clock as _, Secret};
 use keyward_model::{OsEntropy, SystemClock};
 use keyward_server::boot::{self, Dev, Running};
-use keyward_server::config::{self, Config, Durability, SealKind, Tls};
-use keyward_server::core::audit_stream::STDOUT;
-use keyward_server::peers::discovery::Discovery;
-use keyward_server::peers::guest;
-use keyward_server::{build, files, telemetry};
+use keyward_node::config;
+use keyward_node::config::Config;
+use keyward_node::config::Durability;
+use keyward_node::config::SealKind;
+use keyward_node::config::Tls;
+use keyward_core::audit::stream::STDOUT;
+use keyward_peers::discovery::Discovery;
+use keyward_peers::join_client;
+use keyward_node::build;
+use keyward_node::files;
+use keyward_node::telemetry;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use zeroize::Zeroizing;
 
@@ -227,7 +233,7 @@ fn join(config: &Config, token: &str) -> Result<(), CliError> {
         "-" => input::secret("join token")?,
         given => Zeroizing::new(given.to_owned()),
     };
-    guest::join(config, &token, &SystemClock, &OsEntropy).map_err(|error| CliError::Server(error.to_string()))?;
+    join_client::join(config, &token, &SystemClock, &OsEntropy).map_err(|error| CliError::Server(error.to_string()))?;
     announce(
         config,
         "This node was let into the cluster. It gets a copy of everything now, and votes once it has kept up for a while.\n",

@@ -1,7 +1,7 @@
 //! `version`: what this binary is, and which data it can open. It asks no server.
 
-use keyward_server::build::{API_VERSION, FORMAT, VERSION};
-use keyward_server::core::formats::FIRST;
+use keyward_core::formats::FIRST;
+use keyward_node::build::{API_VERSION, FORMAT, VERSION};
 use serde_json::json;
 
 use super::Session;

@@ -6,8 +6,9 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{self, Path, PathBuf};
 
-use keyward_server::config::{Config, Tls};
-use keyward_server::files;
+use keyward_node::config::Config;
+use keyward_node::config::Tls;
+use keyward_node::files;
 use reqwest::Url;
 
 use super::{Environment, is_loopback};

@@ -4,10 +4,13 @@ use std::io;
 use std::path::Path;
 
 use super::BootError;
-use crate::config::{Config, SealKind, Tls};
-use crate::files;
-use crate::key_file;
-use crate::tls::{self, TlsError};
+use keyward_node::config::Config;
+use keyward_node::config::SealKind;
+use keyward_node::config::Tls;
+use keyward_node::files;
+use keyward_node::key_file;
+use keyward_node::tls;
+use keyward_node::tls::TlsError;
 
 /// Reads certificate and keys as a start would, and gives what the operator should know of them. What this user may not read
 /// is told, too: the server's user may.
@@ -86,7 +89,7 @@ mod tests {
     #[test]
     fn a_stream_without_its_folder_is_told() {
         let mut config =
-            Config { seal: crate::config::Seal { kind: SealKind::Shamir, ..Default::default() }, ..Config::default() };
+            Config { seal: keyward_node::config::Seal { kind: SealKind::Shamir, ..Default::default() }, ..Config::default() };
         for (stream, lines) in [("stdout", 0), ("/nowhere/audit.jsonl", 1), ("/tmp/audit.jsonl", 0)] {
             config.audit.stream = Some(stream.into());
             assert_eq!(inspect(&config, 0).unwrap().len(), lines, "{stream}");

@@ -15,11 +15,12 @@ use keyward_state::seal;
 use keyward_storage::Store;
 
 use super::BootError;
-use crate::config::Config;
-use crate::identity::Identity;
-use crate::peers::node::ClusterError;
-use crate::peers::recovery::Recovery;
-use crate::peers::rows::{self, NodeRow};
+use keyward_node::config::Config;
+use keyward_node::identity::Identity;
+use keyward_peers::node::ClusterError;
+use keyward_peers::recovery::Recovery;
+use keyward_peers::rows;
+use keyward_peers::rows::NodeRow;
 use keyward_model::SystemClock;
 
 /// A stopped node, held so that it cannot be started meanwhile.

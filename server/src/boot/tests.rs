@@ -7,9 +7,11 @@ use std::net::{SocketAddr, TcpStream};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cluster::tests::until;
-use crate::config::{Listen, SealKind, Tls};
-use crate::core::mounts::Closed;
+use crate::tests::cluster::members::until;
+use keyward_node::config::Listen;
+use keyward_node::config::SealKind;
+use keyward_node::config::Tls;
+use keyward_core::tables::mounts::Closed;
 
 pub(crate) fn config(folder: &Path) -> Config {
     let listen = Listen { address: ([127, 0, 0, 1], 0).into(), tls: Tls::Plain, workers: 1, ..Listen::default() };

@@ -11,25 +11,27 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::SendRequest;
+use keyward_backup::format;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::grants::present;
+use keyward_core::pipeline::pep;
+use keyward_core::pipeline::pep::Elsewhere;
+use keyward_core::pipeline::route::Route;
+use keyward_core::request::Request;
+use keyward_core::request::evidence::Evidence;
+use keyward_core::runtime::node_call::NOT_LEADER;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::runtime::{idempotency, node_call};
 use keyward_dpop::Url;
 use keyward_model::Id;
+use keyward_node::tls::client;
+use keyward_node::tls::client::ClientCertificate;
+use keyward_peers::rows;
 use keyward_raft::ReadError;
 use keyward_wire::answer::{Answer, Body, BoxError, EVENT_STREAM};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::backup;
-use crate::core::app::Worker;
-use crate::core::grants::present;
-use crate::core::idempotency;
-use crate::core::node_call::{self, NOT_LEADER};
-use crate::core::pep::{self, Elsewhere};
-use crate::core::refusal::Refusal;
-use crate::core::request::Request;
-use crate::core::route::Route;
-use crate::core::sender::Evidence;
 use crate::http::quota;
-use crate::peers::rows;
-use crate::tls::client::{self, ClientCertificate};
 
 /// How long a request waits for a leader before its caller is told to come back.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
@@ -47,7 +49,7 @@ const AGAIN_MAX: Duration = Duration::from_secs(10);
 
 /// Fields that hold a secret.
 const SECRETS: [HeaderName; 6] = [
-    HeaderName::from_static(backup::KEY_HEADER),
+    HeaderName::from_static(format::KEY_HEADER),
     HeaderName::from_static("x-vault-token"),
     header::AUTHORIZATION,
     HeaderName::from_static("dpop"),
@@ -299,7 +301,7 @@ async fn try_send(
         _ => {}
     }
     let (parts, body) = response.into_parts();
-    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM || kind == backup::MEDIA_TYPE) {
+    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM || kind == format::MEDIA_TYPE) {
         // It ends when the leader ends it, or the link.
         return Ok(Some(Response::from_parts(parts, Body::stream(Box::pin(body.map_err(BoxError::from))))));
     }

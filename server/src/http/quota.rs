@@ -1,20 +1,22 @@
-//! What a client learns of its [rate-limit quota](crate::core::quotas).
+//! What a client learns of its [rate-limit quota](keyward_core::tables::quotas).
 
 use http::HeaderMap;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::pep;
+use keyward_core::request::{Face, Request, error_response};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::quotas::Usage;
 use keyward_wire::answer::Answer;
 use serde_json::json;
-
-use crate::core::app::Worker;
-use crate::core::quotas::Usage;
-use crate::core::refusal::Refusal;
-use crate::core::request::{Face, Request};
-use crate::core::{pep, problem};
 
 /// The answer to a request that is over its quota.
 pub(super) async fn refuse(worker: &Worker, request: &Request, usage: Usage) -> Answer {
     let refusal = Refusal::TooMany(usage.reset_s.into());
-    let answer =
-        if usage.audit { pep::refuse(worker, request, &refusal).await } else { problem::render(request, &refusal) };
+    let answer = if usage.audit {
+        pep::refuse(worker, request, &refusal).await
+    } else {
+        error_response::render(request, &refusal)
+    };
     if request.face != Face::Compatible || answer.status != 429 {
         return answer;
     }

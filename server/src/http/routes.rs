@@ -6,16 +6,15 @@ use std::rc::Rc;
 use axum::body::Body as RouterBody;
 use http::{HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
 use http_body_util::BodyExt as _;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::pep;
+use keyward_core::pipeline::router::{Answered, Ask, Door, Router, Stop};
+use keyward_core::request::{Early, Face, Head, Request, error_response};
+use keyward_core::runtime::worker::Worker;
 use keyward_model::{Id, SecretUri};
 use keyward_wire::answer::{Answer, Body, Form};
 use tower_service::Service as _;
 
-use crate::core::app::Worker;
-use crate::core::pep;
-use crate::core::problem;
-use crate::core::refusal::Refusal;
-use crate::core::request::{Early, Face, Head, Request};
-use crate::core::router::{Answered, Ask, Door, Router, Stop};
 use crate::http::forward::{self, Line};
 
 /// Has a router answer a request, which was read within the limits of all.
@@ -147,7 +146,7 @@ async fn refuse(worker: &Worker, request: &Request, refusal: Refusal) -> Respons
 }
 
 fn told(request: &Request, refusal: &Refusal) -> Response<Body> {
-    problem::problem(request.id, request.token().is_some(), refusal).into_response(request.id, request.head)
+    error_response::problem(request.id, request.token().is_some(), refusal).into_response(request.id, request.head)
 }
 
 #[cfg(test)]

@@ -19,7 +19,27 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use keyward_cluster::{join_server, unseal};
+use keyward_core::error::Refusal;
+use keyward_core::identity::sender;
+use keyward_core::pipeline::pep;
+use keyward_core::pipeline::registry::Registry;
+use keyward_core::request;
+use keyward_core::request::evidence::Evidence;
+use keyward_core::request::upload::{Upload, is_upload};
+use keyward_core::request::{Early, Face, Head, Request, error_response, is_native};
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::node_call;
+use keyward_core::runtime::node_call::{NodeCall, Told};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::runtime::workflow::Runner;
 use keyward_model::Id;
+use keyward_node::limits::{Gate, Room, Seat};
+use keyward_node::tls::Acceptor;
+use keyward_node::tls::client::{CHAIN_BYTES_MAX, ClientCertificate};
+use keyward_peers::leader_link::{LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW_BYTES};
+use keyward_peers::listener::{Knock, MemberConnection, Visitor};
+use keyward_peers::rows;
 use keyward_wire::answer::{Answer, Body, Form};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,24 +48,9 @@ use tokio::sync::{Notify, watch};
 use tokio_rustls::server::TlsStream;
 
 use super::plain;
-use crate::cluster::{host, unseal};
-use crate::core::app::{App, Worker};
-use crate::core::node_call::{self, NodeCall, Told};
-use crate::core::pep;
-use crate::core::problem;
-use crate::core::refusal::Refusal;
-use crate::core::request::{self, Early, Face, Head, Request, is_native};
-use crate::core::sender::{self, Evidence};
-use crate::core::upload::{Upload, is_upload};
 use crate::http::forward::{self, Line};
 use crate::http::routes;
 use crate::http::waiting::RequestTimer;
-use crate::limits::{Gate, Room, Seat};
-use crate::peers::leader_link::{LINK_WINDOW_BYTES, LocalExecutor, REQUEST_WINDOW_BYTES};
-use crate::peers::listener::{Knock, MemberConnection, Visitor};
-use crate::peers::rows;
-use crate::tls::Acceptor;
-use crate::tls::client::{CHAIN_BYTES_MAX, ClientCertificate};
 
 /// Time for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -118,7 +123,11 @@ async fn accept(serving: Serving, worker: Rc<Worker>, listener: std::net::TcpLis
     let begun = Rc::clone(&worker.begun);
     let mut doorbell = serving.app.cluster.doorbell();
     if serving.runs_jobs {
-        for job in worker.app.registry.jobs {
+        let registry = Registry::of(&worker.app);
+        for workflow in registry.workflows {
+            drop(tokio::task::spawn_local(Runner::new(workflow).run(Rc::clone(&worker), serving.stop.clone())));
+        }
+        for job in registry.jobs.iter().copied().flatten() {
             drop(tokio::task::spawn_local((job.run)(Rc::clone(&worker), serving.stop.clone())));
         }
     }
@@ -164,7 +173,7 @@ async fn accept(serving: Serving, worker: Rc<Worker>, listener: std::net::TcpLis
         seat.lend(task.abort_handle());
     }
     drop(listener);
-    serving.app.copies.events.stop();
+    serving.app.events.stop();
     let all_ended = async {
         graceful.shutdown().await;
         begun.all_ended().await;
@@ -186,7 +195,7 @@ async fn secured(acceptor: &Acceptor, mut stream: TcpStream) -> io::Result<TlsSt
 async fn visit(worker: Rc<Worker>, knock: Knock, watcher: Watcher) {
     let Some(trust) = worker.app.cluster.trust() else { return };
     match knock.admit(&trust, &worker.app.cluster.seats).await {
-        Ok(Visitor::Joining(connection)) => host::serve(&worker, connection).await,
+        Ok(Visitor::Joining(connection)) => join_server::serve(&worker, connection).await,
         Ok(Visitor::Sealed(connection)) => unseal::giver::serve(&worker, connection).await,
         Ok(Visitor::Forwarding(connection)) => passed_on(worker, connection, watcher).await,
         Err(error) => tracing::debug!(error = %error, "a connection to the node port was closed"),
@@ -225,7 +234,7 @@ async fn passed_on(worker: Rc<Worker>, connection: MemberConnection, watcher: Wa
 
 /// One request that another node passed on. It saw to the limits; who calls stands in its own fields.
 async fn handle_passed_on(worker: &Rc<Worker>, peer: u64, mut request: HttpRequest<Incoming>) -> Response<Body> {
-    if let Some(call) = worker.app.registry.calls.iter().find(|call| call.path == request.uri().path()) {
+    if let Some(call) = Registry::of(&worker.app).calls.iter().find(|call| call.path == request.uri().path()) {
         return answer_call(worker, peer, call, request.into_body()).await;
     }
     let head = request.method() == Method::HEAD;
@@ -363,7 +372,7 @@ async fn handle(
     let worker = &worker;
     let id = Id::random(worker.app.barrier.entropy());
     let head = request.method() == Method::HEAD;
-    let router = worker.app.registry.router(request.uri().path());
+    let router = Registry::of(&worker.app).router(request.uri().path());
     let is_native = router.is_some() || is_native(request.uri().path());
     let face = if is_native { Face::Native } else { Face::Compatible };
     if let Err(seconds) = worker.app.gate.pass(source) {
@@ -495,8 +504,8 @@ async fn collect(mut body: Incoming, bytes_max: usize, gate: &Gate, room: &mut R
 
 fn refuse(refusal: &Refusal, id: Id, face: Face, head: bool) -> Response<Body> {
     let answer = match face {
-        Face::Native | Face::Translated => problem::problem(id, false, refusal),
-        Face::Compatible => problem::plain(&refusal.parts()),
+        Face::Native | Face::Translated => error_response::problem(id, false, refusal),
+        Face::Compatible => error_response::plain(&refusal.parts()),
     };
     let mut response = answer.into_response(id, head);
     if *refusal == Refusal::TooLarge {
@@ -568,7 +577,8 @@ mod tests {
     async fn plain_http_at_a_port_for_tls_is_told_so() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let folder = tempfile::tempdir().unwrap();
-        let acceptor = Acceptor::from_config(&crate::config::Listen::default(), folder.path(), 0).unwrap().unwrap();
+        let acceptor =
+            Acceptor::from_config(&keyward_node::config::Listen::default(), folder.path(), 0).unwrap().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(b"PUT /v1/secret/data/a HTTP/1.1\r\nHost: a\r\n\r\n{}").await.unwrap();

@@ -6,7 +6,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_model::Secret;
-use keyward_server::core::token::imported::Long;
+use keyward_core::identity::token::imported::Long;
 use keyward_snapshot::{Sealed, Snapshot};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyward_policy::Operation;
-use keyward_server::house::REGISTRY;
+use keyward_server::plugins::REGISTRY;
 use keyward_tests::suite;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use keyward_policy::text::{Entry, entries};
-use keyward_server::files;
+use keyward_node::files;
 
 pub(super) use self::block::Block;
 use super::proxy::{self, Lending};

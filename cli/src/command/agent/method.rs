@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use keyward_model::Secret;
-use keyward_server::auth::kubernetes::pod;
-use keyward_server::files;
+use keyward_auth::kubernetes::pod;
+use keyward_node::files;
 use serde_json::{Value, json};
 
 use super::config::Block;

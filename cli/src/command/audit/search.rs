@@ -9,16 +9,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keyward_audit::search::{Filter, Note};
-use keyward_model::SystemClock;
-use keyward_model::{Clock as _, Timestamp};
-use keyward_server::core::token::SessionName;
+use keyward_core::audit::token_name::SessionName;
+use keyward_model::{Clock as _, SystemClock, Timestamp};
 use keyward_wire::duration;
+use names::Names;
 use serde_json::Value;
 
 use super::{Session, TAMPERED, place};
 use crate::error::CliError;
 use crate::output::Format;
-use names::Names;
 
 /// Records that are shown together: one question to the server about all of them.
 const ROWS: usize = 128;

@@ -1,7 +1,7 @@
 //! Checks of one node: connection, seal, clock, disk, data, certificates.
 
 use keyward_server::boot::RESERVE_BYTES;
-use keyward_server::files::Space;
+use keyward_node::files::Space;
 
 use super::report::{Check, Finding, Report, Status, size, span, split};
 use super::survey::Node;

@@ -1,6 +1,6 @@
 //! Methods whose credential somebody else issued: a JWT, a service account, a certificate, a session at an OIDC provider.
 
-use keyward_server::auth::kubernetes::pod;
+use keyward_auth::kubernetes::pod;
 use serde_json::Value;
 
 use super::method::{Attempt, text};

@@ -30,7 +30,10 @@ use std::time::Instant;
 use clap::Args;
 use keyward_model::Clock as _;
 use keyward_model::SystemClock;
-use keyward_server::import::{Begin, Hidden, Known, Source};
+use keyward_api::import::Begin;
+use keyward_api::import::Hidden;
+use keyward_api::import::Known;
+use keyward_api::import::Source;
 use keyward_snapshot::Snapshot;
 use serde_json::json;
 

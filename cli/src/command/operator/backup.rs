@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use keyward_server::backup::{self, BackupError, Summary, Totals};
+use keyward_backup::format;
+use keyward_backup::format::BackupError;
+use keyward_backup::format::Summary;
+use keyward_backup::format::Totals;
 use serde_json::{Value, json};
 
 use super::destination::Settings;
@@ -75,7 +78,7 @@ pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), 
 /// # Errors
 /// It is no sound backup.
 pub(crate) fn check(path: &Path) -> Result<Summary, CliError> {
-    File::open(path).map_err(BackupError::from).and_then(backup::check).map_err(|error| match error {
+    File::open(path).map_err(BackupError::from).and_then(format::check).map_err(|error| match error {
         BackupError::Io(error) => CliError::file(path, "cannot read", &error),
         error => CliError::Local(format!("`{}`: {error}", path.display())),
     })
@@ -87,7 +90,7 @@ pub(crate) fn check(path: &Path) -> Result<Summary, CliError> {
 /// Refused, broken off, or `out` fails. What was written is no backup then.
 pub(crate) fn download(client: &Client, out: &mut dyn Write) -> Result<Summary, CliError> {
     let mut copy = Tee { source: client.open(SNAPSHOT, &[], None)?, out, failure: None };
-    let checked = backup::check(&mut copy);
+    let checked = format::check(&mut copy);
     if let Some(error) = copy.failure.or_else(|| checked.as_ref().ok().and_then(|_| copy.out.flush().err())) {
         return Err(CliError::Local(format!("cannot write the backup: {error}")));
     }

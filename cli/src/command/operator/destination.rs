@@ -8,9 +8,12 @@ use std::sync::Arc;
 use clap::Args;
 use keyward_model::SystemClock;
 use keyward_model::{Id, Timestamp};
-use keyward_server::backup::Summary;
-use keyward_server::config::Config;
-use keyward_server::destination::{Destination, EXTENSION, Location, Name};
+use keyward_backup::format::Summary;
+use keyward_node::config::Config;
+use keyward_backup::destination::Destination;
+use keyward_backup::destination::EXTENSION;
+use keyward_node::config::Location;
+use keyward_backup::destination::Name;
 use tempfile::TempDir;
 
 use super::backup;

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use clap::Args;
 use keyward_model::OsEntropy;
 use keyward_model::Secret;
-use keyward_server::core::token::random_text;
+use keyward_core::identity::token::random_text;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 

@@ -8,10 +8,14 @@ use std::time::Instant;
 
 use clap::Args;
 use keyward_model::Id;
-use keyward_server::backup::{self as format, BackupError, Manifest, Summary};
-use keyward_server::config::{Config, SealKind};
-use keyward_server::destination::Name;
-use keyward_server::system::backup_status::TEXT_CHARS_MAX;
+use keyward_backup::format as format;
+use keyward_backup::format::BackupError;
+use keyward_backup::format::Manifest;
+use keyward_backup::format::Summary;
+use keyward_node::config::Config;
+use keyward_node::config::SealKind;
+use keyward_backup::destination::Name;
+use keyward_backup::endpoints::status::TEXT_CHARS_MAX;
 use serde_json::{Value, json};
 
 use super::backup::{self, keys};

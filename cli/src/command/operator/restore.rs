@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use clap::Args;
 use keyward_model::SecretBytes;
-use keyward_server::backup::Summary;
+use keyward_backup::format::Summary;
 use serde_json::{Value, json};
 
 use super::backup::{self, SNAPSHOT, keys};

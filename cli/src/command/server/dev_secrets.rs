@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use keyward_server::boot::Running;
-use keyward_server::config::Config;
+use keyward_node::config::Config;
 use serde_json::json;
 
 use crate::error::CliError;

@@ -2,6 +2,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use bytes::Bytes;
 use http::HeaderMap;
+use keyward_core::pipeline::registry::Registry;
 use serde_json::{Value, json};
 
 use super::*;
@@ -16,7 +17,7 @@ async fn call(worker: &Rc<Worker>, token: &str, method: &str, target: &str, body
     let (id, now) = (Id::random(worker.app.barrier.entropy()), worker.app.barrier.now());
     let head = Head::routed(&line.method, &line.uri).unwrap();
     let request = head.with_body(id, now, headers, body, IpAddr::V4(Ipv4Addr::LOCALHOST)).unwrap();
-    let router = worker.app.registry.router(line.uri.path()).unwrap();
+    let router = Registry::of(&worker.app).router(line.uri.path()).unwrap();
     let response = settle(worker, router, &line, &request).await;
     let status = response.status().as_u16();
     let body = response.body().whole().unwrap_or_default();

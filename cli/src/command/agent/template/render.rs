@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use gotmpl::parse::Node;
 use gotmpl::{MissingKey, TemplateError, Value};
-use keyward_server::files;
+use keyward_node::files;
 use zeroize::Zeroizing;
 
 use super::functions::{self, Context};

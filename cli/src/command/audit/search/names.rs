@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use keyward_server::core::references;
+use keyward_core::audit::references;
 use serde_json::{Value, json};
 
 use crate::command::Session;

@@ -1,7 +1,7 @@
 //! A record in a table, and as JSON.
 
 use keyward_model::secret_uri;
-use keyward_server::core::references;
+use keyward_core::audit::references;
 use serde_json::{Value, json};
 
 use super::names::{self, Names};

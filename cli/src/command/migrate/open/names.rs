@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_server::import::{Known, Source};
+use keyward_api::import::Known;
+use keyward_api::import::Source;
 use keyward_snapshot::Snapshot;
 
 use super::Open;

@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use keyward_server::import::{Done, Outcome};
+use keyward_api::import::Done;
+use keyward_api::import::Outcome;
 
 use super::names::Clash;
 use super::read::{Reader, Sink};

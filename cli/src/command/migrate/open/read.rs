@@ -12,7 +12,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_model::Timestamp;
-use keyward_server::import::content::{self, Lifetimes, Lockout};
+use keyward_api::import::content;
+use keyward_api::import::content::Lifetimes;
+use keyward_api::import::content::Lockout;
 use keyward_snapshot::{Error, Mount, PolicyKind, Snapshot};
 
 use super::Open;

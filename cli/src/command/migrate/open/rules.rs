@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use keyward_model::Timestamp;
 use keyward_policy::{Acl, Capabilities, Operation, Policy, Rule, Subject};
-use keyward_server::import::Known;
+use keyward_api::import::Known;
 use keyward_snapshot::Product;
 
 use super::names::Names;

@@ -3,7 +3,16 @@
 use std::cell::Cell;
 
 use keyward_model::Id;
-use keyward_server::import::{Batch, Begin, Done, Hidden, Item, Known, Names, NamesAsked, Outcome, content};
+use keyward_api::import::Batch;
+use keyward_api::import::Begin;
+use keyward_api::import::Done;
+use keyward_api::import::Hidden;
+use keyward_api::import::Item;
+use keyward_api::import::Known;
+use keyward_api::import::Names;
+use keyward_api::import::NamesAsked;
+use keyward_api::import::Outcome;
+use keyward_api::import::content;
 use keyward_snapshot::Snapshot;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

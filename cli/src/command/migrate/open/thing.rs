@@ -1,6 +1,6 @@
 //! One thing of a snapshot, on its way to the server.
 
-use keyward_server::import::Hidden;
+use keyward_api::import::Hidden;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use keyward_server::backup::Manifest;
+use keyward_backup::format::Manifest;
 use serde_json::Value;
 
 use super::{Restore, keys};

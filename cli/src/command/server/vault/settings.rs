@@ -7,9 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use keyward_policy::text::{Setting, settings};
-use keyward_server::config::{Config, SealKind, Tls};
-use keyward_server::core::mounts::SYSTEM_LEASE_S;
-use keyward_server::files;
+use keyward_node::config::Config;
+use keyward_node::config::SealKind;
+use keyward_node::config::Tls;
+use keyward_core::tables::mounts::SYSTEM_LEASE_S;
+use keyward_node::files;
 use keyward_wire::duration;
 use reqwest::Url;
 

@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use keyward_server::import::content::{self, TOKEN_STORE};
+use keyward_api::import::content;
+use keyward_api::import::content::TOKEN_STORE;
 use keyward_snapshot::{Alias, Group};
 
 use super::{Reader, Sink};

@@ -1,8 +1,11 @@
 //! Secrets of KV 1 and 2.
 
 use keyward_model::SecretBytes;
-use keyward_server::import::Hidden;
-use keyward_server::import::content::{Author, KvConfig, Secret, Version};
+use keyward_api::import::Hidden;
+use keyward_api::import::content::Author;
+use keyward_api::import::content::KvConfig;
+use keyward_api::import::content::Secret;
+use keyward_api::import::content::Version;
 use keyward_snapshot::{Actor, Kv2Secret, Mount};
 use serde_json::json;
 

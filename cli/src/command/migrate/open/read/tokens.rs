@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 
 use keyward_model::Timestamp;
-use keyward_server::import::{Hidden, content};
+use keyward_api::import::Hidden;
+use keyward_api::import::content;
 use keyward_snapshot::{Mount, Token};
 
 use super::{Reader, Sink, or_unreadable, signed};

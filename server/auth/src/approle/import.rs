@@ -1,0 +1,123 @@
+//! Roles and secret ids that come from a Vault. It kept only a keyed hash of each secret id, so the role brings that key.
+
+use keyward_model::{Id, SecretBytes};
+use keyward_state::Draft;
+use keyward_wire::fields::Field;
+
+use super::role::{self, Role};
+use super::rows::{self, Key};
+use super::secret_id::{Digest, SecretId};
+use crate::text::check_name;
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Importer;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::pipeline::import::state_of;
+use keyward_core::pipeline::import::unknown_form;
+use keyward_core::pipeline::import::waits;
+use keyward_core::error::Refusal;
+use keyward_api::import::Hidden;
+use keyward_api::import::content;
+use keyward_api::import::content::ROLE_KEY;
+
+pub(super) const IMPORTERS: &[Importer] = &[
+    Importer {
+        below: "role/",
+        object: "imported roles",
+        look: |draft, at| rows::role(draft, at.mount.id, at.name)?.as_ref().map(state_of).transpose(),
+        prepare: role,
+        remove: |draft, at| match rows::role(draft, at.mount.id, at.name)? {
+            Some(role) => rows::remove_role(draft, at.mount.id, &role),
+            None => Ok(()),
+        },
+        keeps_removals: false,
+        tell: None,
+    },
+    Importer {
+        below: "secret-id/",
+        object: "imported secret ids",
+        look: look_at_secret_id,
+        prepare: secret_id,
+        remove: |draft, at| match find(draft, at)? {
+            Some((key, secret)) => rows::remove_secret_id(draft, at.mount.id, &key, &secret),
+            None => Ok(()),
+        },
+        keeps_removals: false,
+        tell: None,
+    },
+];
+
+/// A role with another key is another role: the secret ids of the one before end.
+fn role<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    check_name(at.name)?;
+    let (params, note) = given.params(&[&role::fields()[..], &[Field::text(ROLE_KEY)]].concat())?;
+    let mut role = Role::new(at.name, Id::random(at.worker.app.barrier.entropy()), String::new());
+    role.update(&params, true)?;
+    role.hmac_key = params.string(ROLE_KEY)?.map(Hidden::new);
+    if role.role_id.is_empty() || role.hmac_key.is_none() {
+        return Err(unknown_form());
+    }
+    let put = move |draft: &mut Draft<'_>| match rows::role(draft, at.mount.id, at.name)? {
+        Some(before) if before.hmac_key == role.hmac_key => {
+            rows::put_role(draft, at.mount.id, &Role { id: before.id, ..role.clone() }, Some(&before))
+        }
+        before => {
+            before.map_or(Ok(()), |before| rows::remove_role(draft, at.mount.id, &before))?;
+            rows::put_role(draft, at.mount.id, &role, None)
+        }
+    };
+    Ok(Prepared { note, ..Prepared::new(put) })
+}
+
+/// The name of the role and the accessor.
+fn parts(at: At<'_>) -> Result<(&str, &str), Refusal> {
+    at.name.split_once('/').ok_or_else(unknown_form)
+}
+
+/// Rows of a role that was removed stay for a while, and count as gone.
+fn find(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<(Key, SecretId)>, Refusal> {
+    let (role, accessor) = parts(at)?;
+    let Some((key, owner)) = rows::by_accessor(draft, at.mount.id, accessor)? else { return Ok(None) };
+    if rows::role(draft, at.mount.id, role)?.is_none_or(|role| role.id != owner) {
+        return Ok(None);
+    }
+    Ok(rows::secret_id(draft, &key)?.map(|secret| (key, secret)))
+}
+
+fn look_at_secret_id(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+    find(draft, at)?.map(|(_, secret)| state_of(&secret)).transpose()
+}
+
+/// Of a secret id that is in use on both sides, the fewer uses count.
+fn secret_id<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (given, (role, accessor)): (content::SecretId, _) = (given.read()?, parts(at)?);
+    let content::SecretId { role_key, hmac, created, updated, expires, ttl_s, uses, .. } = given;
+    if uses < 0 {
+        return Err(unknown_form());
+    }
+    let secret = SecretId {
+        digest: Digest::RoleKey,
+        accessor: accessor.to_owned(),
+        created,
+        updated,
+        expires,
+        ttl_s,
+        uses,
+        metadata: given.metadata,
+        cidr_list: given.cidr_list,
+        token_bound_cidrs: given.token_bound_cidrs,
+    };
+    let put = move |draft: &mut Draft<'_>| {
+        let role = rows::role(draft, at.mount.id, role)?.filter(|role| role.hmac_key.as_ref() == Some(&role_key));
+        let role = role.ok_or(waits("its role is not here"))?;
+        let (key, mut secret) = (rows::digest_key(draft.keyring(), role.id, hmac.expose()), secret.clone());
+        if let Some(here) = rows::secret_id(draft, &key)? {
+            if here.uses > 0 && secret.uses > 0 {
+                secret.uses = secret.uses.min(here.uses);
+            }
+            rows::remove_secret_id(draft, at.mount.id, &key, &here)?;
+        }
+        rows::put_secret_id(draft, at.mount.id, role.id, &key, &secret)
+    };
+    Ok(Prepared { merges: true, ..Prepared::new(put) })
+}

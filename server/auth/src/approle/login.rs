@@ -1,0 +1,157 @@
+//! `login`: a role id and a secret id become a token.
+//!
+//! Both halves of a log-in look at the same rows by the same rules: first at what this thread can read, so that wrong
+//! credentials hold nobody up, then within the command that takes a use of the secret id and makes the token. The second
+//! half reads nothing where no role and no secret id changed in between, and neither does the next log-in by the same secret id.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Token;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::{Claim, Logins, Settings, Who, lockout};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, Secret, SecretBytes, Table, Timestamp};
+use keyward_state::Draft;
+use keyward_wire::fields::Field;
+use keyward_wire::gotext;
+
+use super::role::Role;
+use super::rows::{self, Key, Rows, Seen};
+use super::secret_id::{Left, SecretId, admit_by_role};
+
+const FIELDS: [Field; 2] = [Field::text("role_id"), Field::text("secret_id")];
+
+/// What a caller presents.
+struct Given {
+    role_id: String,
+    /// May be empty: a role can do without.
+    secret_id: Secret<String>,
+    source: IpAddr,
+}
+
+/// The role that a caller may use, and the secret id where it needs one.
+type Found = (Role, Option<(Key, SecretId)>);
+
+/// The rows of right credentials, as they are in this generation.
+struct Proven {
+    generation: u64,
+    role: Role,
+    key: Key,
+    secret: SecretId,
+}
+
+pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
+    context.params.check(&FIELDS)?;
+    let text = |field| context.params.string(field).map(|text| text.unwrap_or_default().trim().to_owned());
+    let given =
+        Given { role_id: text("role_id")?, secret_id: Secret::new(text("secret_id")?), source: context.request.source };
+    if given.role_id.is_empty() {
+        return Err(Refusal::malformed("missing role_id"));
+    }
+    let mount = context.mount()?;
+    let barrier = &context.worker.app.barrier;
+    // Read first: a change that comes in between makes what is found old, never wrongly new.
+    let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.judged_at());
+    let proof = async { recall(context.worker, mount.id, &given, generation, now) };
+    let mut found = Some(lockout::guard(context, &given.role_id, proof).await?);
+    Ok(Claim::new(move |draft| {
+        let now = draft.now();
+        let holds = |(_, secret): &Found| {
+            draft.stands(Table::Credentials, generation)
+                && secret.as_ref().is_none_or(|(_, secret)| !secret.is_expired(now))
+        };
+        let (role, secret) = match found.take().filter(holds) {
+            Some(found) => found,
+            None => check(draft, mount.id, &given, now)?,
+        };
+        let used = secret.map(|(key, secret)| take_use(draft, mount.id, role.id, &key, secret)).transpose()?;
+        Ok(who(mount, role, used))
+    }))
+}
+
+/// What a token of the role may be by now. It keeps the policies that it was made with.
+pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
+    let name = token.meta.as_ref().and_then(|meta| meta.get("role_name")).map(String::as_str).unwrap_or_default();
+    let role = rows::role(draft, mount.id, name)?;
+    let kept = |role: Role| role.token.with_policies_of(token);
+    role.map(kept).ok_or_else(|| {
+        Refusal::Unnamed(
+            format!("failed to renew entry: role {} does not exist during renewal", gotext::quote(name)).into(),
+        )
+    })
+}
+
+/// [`check`] by what this thread can read, unless the same credentials were right in this generation and still are. Wrong ones
+/// always take the whole way.
+fn recall(worker: &Worker, mount: Id, given: &Given, generation: u64, now: Timestamp) -> Result<Found, Refusal> {
+    let (mut rows, copies) = (Seen::by(worker)?, &worker.app.state::<Logins>().proven);
+    let (role_id, secret_id) = (given.role_id.as_bytes(), given.secret_id.expose().as_bytes());
+    let text = [b"approle login ", &mount.0[..], &role_id.len().to_be_bytes(), role_id, secret_id].concat();
+    let hash = rows.keyring().token_hash(SecretBytes::new(text).expose());
+    let (kept, of_copies) = copies.get(&hash);
+    if let Some(Proven { generation: of_rows, role, key, secret }) =
+        kept.as_deref().and_then(|kept| kept.downcast_ref())
+        && *of_rows == generation
+        && !secret.is_expired(now)
+        && secret.admit(given.source).and_then(|()| admit_by_role(role, given.source)).is_ok()
+    {
+        return Ok((role.clone(), Some((*key, secret.clone()))));
+    }
+    let found = check(&mut rows, mount, given, now)?;
+    if let (role, Some((key, secret @ SecretId { uses: 0, .. }))) = &found {
+        let proven = Proven { generation, role: role.clone(), key: *key, secret: secret.clone() };
+        copies.put(hash, Arc::new(Box::new(proven)), of_copies);
+    }
+    Ok(found)
+}
+
+/// Finds whom the credentials stand for. An unknown role id costs what a known one does, and nothing tells the two apart.
+fn check(rows: &mut impl Rows, mount: Id, given: &Given, now: Timestamp) -> Result<Found, Refusal> {
+    let wrong = Refusal::LoginFailed("invalid role or secret ID");
+    let role = rows::role_by_id(rows, mount, &given.role_id)?;
+    if role.is_none() {
+        rows::look_at_another(rows, mount)?;
+    }
+    if let Some(role) = role.as_ref().filter(|role| !role.bind_secret_id) {
+        admit_by_role(role, given.source)?;
+        return Ok((role.clone(), None));
+    }
+    if given.secret_id.expose().is_empty() {
+        return Err(Refusal::malformed("missing secret_id"));
+    }
+    let key = rows::secret_id_key(rows.keyring(), role.as_ref(), given.secret_id.expose());
+    let secret = rows::secret_id(rows, &key)?.filter(|secret| !secret.is_expired(now));
+    let (Some(role), Some(secret)) = (role, secret) else { return Err(wrong) };
+    secret.admit(given.source)?;
+    admit_by_role(&role, given.source)?;
+    Ok((role, Some((key, secret))))
+}
+
+fn take_use(draft: &mut Draft<'_>, mount: Id, role: Id, key: &Key, mut secret: SecretId) -> Result<SecretId, Refusal> {
+    match secret.take_use(draft.now()) {
+        Left::Same => {}
+        Left::Less => rows::put_secret_id(draft, mount, role, key, &secret)?,
+        Left::Nothing => rows::remove_secret_id(draft, mount, key, &secret)?,
+    }
+    Ok(secret)
+}
+
+fn who(mount: &Mount, role: Role, secret: Option<SecretId>) -> Who {
+    let Role { name, role_id, token: mut settings, .. } = role;
+    let mut metadata = secret.as_ref().map(|secret| secret.metadata.clone()).unwrap_or_default();
+    metadata.insert("role_name".to_owned(), name);
+    if let Some(secret) = secret.filter(|secret| !secret.token_bound_cidrs.is_empty()) {
+        settings.bound_cidrs = secret.token_bound_cidrs;
+    }
+    Who {
+        alias: role_id,
+        display_name: mount.display_name(),
+        metadata,
+        settings,
+        asserted: None,
+        metadata_on_alias: true,
+    }
+}

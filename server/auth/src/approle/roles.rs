@@ -1,0 +1,146 @@
+//! `role/…`: roles are written, read, listed and deleted, whole or by single settings.
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Session;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_core::pipeline::login::{Holder, one_name};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Id;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::{Check, Field, Input, Params};
+use keyward_wire::json::{Limits, Object, write_string};
+use serde_json::{Value, json};
+
+use super::role::{self, Role};
+use super::rows::{self, Seen};
+
+const NAME: Field = Field::captured("role_name");
+const ROLE_ID: Field = Field::text("role_id");
+const OVER_MOUNT: &str = "token_max_ttl is greater than the backend mount's maximum TTL value; issued tokens' max TTL value \
+                          will be truncated";
+
+pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) -> Result<bool, Refusal> {
+    Ok(rows::role(&mut Seen::by(worker)?, mount.id, &name.to_ascii_lowercase())?.is_some())
+}
+
+pub(super) fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&listing::FIELDS)?;
+    let names = listing::page(context, rows::role_names(context.worker, context.mount()?.id)?)?;
+    if names.is_empty() {
+        return Err(Refusal::Absent);
+    }
+    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &listing::FIELDS))
+}
+
+/// The role that a path names, as this thread can read it.
+pub(super) fn find(context: &Context<'_>, name: &str) -> Result<Option<Role>, Refusal> {
+    rows::role(&mut Seen::by(context.worker)?, context.mount()?.id, &one_name(context, name)?)
+}
+
+/// The role of this name, for who asks what its tokens may do.
+pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
+    let role = rows::role(&mut Seen::by(worker)?, mount.id, &name.to_ascii_lowercase())?;
+    Ok(role.map(|role| Holder {
+        alias: role.role_id,
+        metadata: [("role_name".to_owned(), role.name)].into(),
+        settings: role.token,
+    }))
+}
+
+pub(super) fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let fields = role::fields();
+    context.params.check(&fields)?;
+    let role = find(context, name)?.ok_or(Refusal::Absent)?;
+    Ok(context.with_parameter_warnings(Answer::data(&Value::Object(role.shown())), &fields))
+}
+
+pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let fields = role::fields();
+    context.params.check(&fields)?;
+    let answer = change(context, name, context.params, true).await?;
+    Ok(context.with_parameter_warnings(answer, &fields))
+}
+
+/// Writes what `params` say of a role; one that is not there is made if that is allowed.
+pub(super) async fn change(
+    context: &Context<'_>,
+    name: &str,
+    params: &Params<'_>,
+    make: bool,
+) -> Result<Answer, Refusal> {
+    let (mount, name) = (context.mount()?, one_name(context, name)?);
+    context
+        .write_answer(
+            |draft| {
+                let before = rows::role(draft, mount.id, &name)?;
+                if before.is_none() && !make {
+                    return Err(Refusal::UnsupportedPath);
+                }
+                let fresh = || Role::new(&name, Id::random(draft.entropy()), Id::random(draft.entropy()).to_uuid());
+                let mut role = before.clone().unwrap_or_else(fresh);
+                let mut warnings = role.update(params, before.is_none())?;
+                if role.token.max_ttl_s > mount.max_lease() {
+                    warnings.push(OVER_MOUNT.to_owned());
+                }
+                rows::put_role(draft, mount.id, &role, before.as_ref())?;
+                Ok(warnings)
+            },
+            |warnings| Ok(Answer::warned(warnings)),
+        )
+        .await
+}
+
+/// Deletes a role with its secret ids; none is no error.
+pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let (mount, name) = (context.mount()?.id, one_name(context, name)?);
+    context
+        .write_answer(
+            |draft| match rows::role(draft, mount, &name)? {
+                Some(role) => rows::remove_role(draft, mount, &role),
+                None => Ok(()),
+            },
+            |()| Ok(Answer::no_content()),
+        )
+        .await
+}
+
+pub(super) fn read_role_id(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let role = find(context, name)?.ok_or(Refusal::Absent)?;
+    Ok(context.with_parameter_warnings(Answer::data(&json!({ "role_id": role.role_id })), &[NAME, ROLE_ID]))
+}
+
+pub(super) async fn write_role_id(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    if context.params.string("role_id")?.is_none_or(|role_id| role_id.is_empty()) {
+        return Err(Refusal::malformed("missing role_id"));
+    }
+    let body = only(context.params, &["role_id"]);
+    change(context, name, &parameters(&body)?, false).await
+}
+
+/// The body that gives only these parameters, as they came.
+pub(super) fn only(params: &Params<'_>, names: &[&str]) -> String {
+    let mut body = vec![b'{'];
+    for name in names {
+        let Some(input) = params.get(name) else { continue };
+        if body.len() > 1 {
+            body.push(b',');
+        }
+        write_string(&mut body, name);
+        body.push(b':');
+        match input {
+            Input::Json(raw) => body.extend_from_slice(raw.text().as_bytes()),
+            Input::Query([one]) => write_string(&mut body, one),
+            Input::Query(many) => body.extend_from_slice(json!(many).to_string().as_bytes()),
+        }
+    }
+    body.push(b'}');
+    String::from_utf8(body).unwrap_or_default()
+}
+
+pub(super) fn parameters(body: &str) -> Result<Params<'_>, Refusal> {
+    let body =
+        Object::parse(body.as_bytes(), &Limits::DEFAULT).map_err(|error| Refusal::malformed(error.to_string()))?;
+    Ok(Params::from_body(body, Check::Handler))
+}

@@ -1,0 +1,280 @@
+//! Where roles and secret ids are kept, and how each is found without a scan.
+//!
+//! A role's row belongs to its mount, and its secret ids to the role, so that each ends with what it belongs to. Its name leads
+//! to the role, and so does the role id; a secret id is found by its digest, and by its accessor.
+
+use std::sync::Arc;
+
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use keyward_core::error::Refusal;
+use keyward_core::identity::credentials;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts;
+use keyward_crypto::Keyring;
+use keyward_model::{Id, Secret, SecretBytes, Table};
+use keyward_state::Draft;
+use keyward_state::draft::{Columns, Opened, open};
+use keyward_state::error::storage;
+use keyward_state::keys::Keys;
+use keyward_state::tree::Tree;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sha2::Sha256;
+
+use super::role::Role;
+use super::secret_id::SecretId;
+
+/// The folder with the names of roles.
+const ROLES: &str = "role";
+/// Secret ids that a listing reads at a time.
+const PAGE_ROWS: usize = 1024;
+
+/// Rows to look at: those that a thread can read, or the newest ones within a decision.
+pub(super) trait Rows {
+    /// The keys that rows are found by.
+    fn keyring(&self) -> &Keyring;
+    /// Opens a row.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, Refusal>;
+}
+
+/// What a thread can read.
+pub(super) struct Seen<'a> {
+    worker: &'a Worker,
+    keys: Arc<Keys>,
+}
+
+impl<'a> Seen<'a> {
+    /// By this thread's reader.
+    ///
+    /// # Errors
+    /// Sealed.
+    pub(super) fn by(worker: &'a Worker) -> Result<Self, Refusal> {
+        Ok(Self { worker, keys: worker.app.barrier.keyring()? })
+    }
+}
+
+impl Rows for Seen<'_> {
+    fn keyring(&self) -> &Keyring {
+        &self.keys
+    }
+
+    fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, Refusal> {
+        let row = self.worker.reader().row(table, key).map_err(storage)?;
+        Ok(row.map(|row| open(&self.keys, table, &row)).transpose()?)
+    }
+}
+
+impl Rows for Draft<'_> {
+    fn keyring(&self) -> &Keyring {
+        Draft::keyring(self)
+    }
+
+    fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, Refusal> {
+        Ok(Draft::get(self, table, key)?)
+    }
+}
+
+/// The key of a row in [`Table::Credentials`].
+pub(super) type Key = [u8; 32];
+
+/// The role with this name, in lower case.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn role(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Role>, Refusal> {
+    let key = names(mount).key(rows.keyring(), &place(name));
+    let Some(found) = rows.get(Table::Entries, &key)? else { return Ok(None) };
+    read(rows, found.body.expose())
+}
+
+/// The role with this role id.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn role_by_id(rows: &mut impl Rows, mount: Id, role_id: &str) -> Result<Option<Role>, Refusal> {
+    let key = role_id_key(rows.keyring(), mount, role_id);
+    let Some(found) = rows.get(Table::Credentials, &key)? else { return Ok(None) };
+    read(rows, found.body.expose())
+}
+
+/// Looks at rows of about the size of a role's and of what leads to it: the work that a role id costs, where it is none.
+///
+/// # Errors
+/// The row cannot be read.
+pub(super) fn look_at_another(rows: &mut impl Rows, mount: Id) -> Result<(), Refusal> {
+    if let Some(row) = rows.get(Table::Mounts, &mounts::key_of(mount))? {
+        std::hint::black_box(mounts::decode(row.body.expose())?);
+    }
+    Ok(())
+}
+
+/// Puts a role in place, new or over what it was.
+///
+/// # Errors
+/// Another role has the role id; a row cannot be read.
+pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Option<&Role>) -> Result<(), Refusal> {
+    if before.is_none_or(|before| before.role_id != role.role_id) {
+        if let Some(before) = before {
+            let old = role_id_key(draft.keyring(), mount, &before.role_id);
+            draft.remove(Table::Credentials, &old)?;
+        }
+        let key = role_id_key(draft.keyring(), mount, &role.role_id);
+        if draft.exists(Table::Credentials, &key)? {
+            return Err(Refusal::Unnamed("role_id already in use".into()));
+        }
+        draft.put(Table::Credentials, &key, within(&mount.0, None), &role.id.0)?;
+    }
+    if before.is_none() {
+        let (names, place) = (names(mount), place(&role.name));
+        names.add_folders(draft, &place)?;
+        let key = names.key(draft.keyring(), &place);
+        draft.put(Table::Entries, &key, Columns::default(), &role.id.0)?;
+    }
+    Ok(draft.put(Table::Credentials, &role.id.0, within(&mount.0, None), &encode(role)?)?)
+}
+
+/// Removes a role. Its secret ids lead nowhere from now on, and go soon.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn remove_role(draft: &mut Draft<'_>, mount: Id, role: &Role) -> Result<(), Refusal> {
+    let (names, place) = (names(mount), place(&role.name));
+    let name = names.key(draft.keyring(), &place);
+    draft.remove(Table::Entries, &name)?;
+    names.remove_empty_folders(draft, &place)?;
+    let role_id = role_id_key(draft.keyring(), mount, &role.role_id);
+    draft.remove(Table::Credentials, &role_id)?;
+    credentials::end(draft, role.id)
+}
+
+/// The names of all roles, in order.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn role_names(worker: &Worker, mount: Id) -> Result<Vec<String>, Refusal> {
+    Ok(names(mount).list(&*worker.app.barrier.keyring()?, worker.reader(), ROLES)?)
+}
+
+/// The key of a role's secret id; without a role, one that leads nowhere.
+pub(super) fn secret_id_key(keyring: &Keyring, role: Option<&Role>, secret_id: &str) -> Key {
+    let own_key =
+        role.and_then(|role| Hmac::<Sha256>::new_from_slice(role.hmac_key.as_ref()?.expose().as_bytes()).ok());
+    let hashed = own_key.map(|mac| Secret::new(hex::encode(mac.chain_update(secret_id).finalize().into_bytes())));
+    let digest = hashed.as_ref().map_or(secret_id, |hashed| hashed.expose());
+    digest_key(keyring, role.map_or(Id::ZERO, |role| role.id), digest)
+}
+
+/// The same by what stands for the secret id in its role, see [`Digest`](super::secret_id::Digest).
+pub(super) fn digest_key(keyring: &Keyring, role: Id, digest: &str) -> Key {
+    let text = SecretBytes::new([b"approle secret id ", &role.0[..], digest.as_bytes()].concat());
+    keyring.token_hash(text.expose())
+}
+
+/// The secret id in the row with this key.
+///
+/// # Errors
+/// The row cannot be read.
+pub(super) fn secret_id(rows: &mut impl Rows, key: &Key) -> Result<Option<SecretId>, Refusal> {
+    read(rows, key)
+}
+
+/// The row's key and the role of the secret id that this accessor names.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn by_accessor(rows: &mut impl Rows, mount: Id, accessor: &str) -> Result<Option<(Key, Id)>, Refusal> {
+    let key = accessor_key(rows.keyring(), mount, accessor);
+    let Some(found) = rows.get(Table::Credentials, &key)? else { return Ok(None) };
+    let damaged = || Refusal::internal("an accessor's row does not name a secret id");
+    let key = Key::try_from(found.group.as_slice()).map_err(|_| damaged())?;
+    let role = <[u8; 16]>::try_from(found.body.expose().as_slice()).map_err(|_| damaged())?;
+    Ok(Some((key, Id(role))))
+}
+
+/// Puts a secret id in place, new or over what it was.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn put_secret_id(
+    draft: &mut Draft<'_>,
+    mount: Id,
+    role: Id,
+    key: &Key,
+    secret: &SecretId,
+) -> Result<(), Refusal> {
+    let accessor = accessor_key(draft.keyring(), mount, &secret.accessor);
+    if !draft.exists(Table::Credentials, &accessor)? {
+        draft.put(Table::Credentials, &accessor, within(key, None), &role.0)?;
+    }
+    Ok(draft.put(Table::Credentials, key, within(&role.0, secret.expires.map(|end| end.0)), &encode(secret)?)?)
+}
+
+/// Removes a secret id.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn remove_secret_id(draft: &mut Draft<'_>, mount: Id, key: &Key, secret: &SecretId) -> Result<(), Refusal> {
+    let accessor = accessor_key(draft.keyring(), mount, &secret.accessor);
+    draft.remove(Table::Credentials, &accessor)?;
+    Ok(draft.remove(Table::Credentials, key)?)
+}
+
+/// The accessors of a role's secret ids that have not ended, in order.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn accessors(worker: &Worker, role: Id) -> Result<Vec<String>, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let now = worker.app.barrier.judged_at();
+    let (mut accessors, mut after) = (Vec::new(), None::<Vec<u8>>);
+    loop {
+        let page = worker.reader().group(Table::Credentials, &role.0, after.as_deref(), PAGE_ROWS).map_err(storage)?;
+        let Some(last) = page.last() else { break };
+        after = Some(last.key.clone());
+        for row in page {
+            let secret: SecretId = decode(open(&keys, Table::Credentials, &row)?.body.expose())?;
+            if !secret.is_expired(now) {
+                accessors.push(secret.accessor);
+            }
+        }
+    }
+    accessors.sort_unstable();
+    Ok(accessors)
+}
+
+fn names(mount: Id) -> Tree {
+    Tree { mount, leaves: Table::Entries }
+}
+
+fn place(name: &str) -> String {
+    format!("{ROLES}/{name}")
+}
+
+fn role_id_key(keyring: &Keyring, mount: Id, role_id: &str) -> Key {
+    keyring.accessor_hash(&[b"approle role id ", &mount.0[..], role_id.as_bytes()].concat())
+}
+
+fn accessor_key(keyring: &Keyring, mount: Id, accessor: &str) -> Key {
+    keyring.accessor_hash(&[b"approle accessor ", &mount.0[..], accessor.as_bytes()].concat())
+}
+
+fn within(owner: &[u8], due: Option<i64>) -> Columns {
+    Columns { group: owner.to_vec(), due, head: None }
+}
+
+/// Reads a row of [`Table::Credentials`]. One without a body is of something that was removed.
+fn read<T: DeserializeOwned>(rows: &mut impl Rows, key: &[u8]) -> Result<Option<T>, Refusal> {
+    let found = rows.get(Table::Credentials, key)?.filter(|found| !found.body.expose().is_empty());
+    found.map(|found| decode(found.body.expose())).transpose()
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::damaged("credentials row", error))
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, Refusal> {
+    serde_json::to_vec(value).map_err(|error| Refusal::internal(format!("credentials: {error}")))
+}

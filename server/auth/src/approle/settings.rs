@@ -1,0 +1,142 @@
+//! `role/…/token-ttl` and the like: the settings of a role that have endpoints of their own.
+
+use keyward_policy::Operation;
+use keyward_wire::answer::Answer;
+use serde_json::{Map, Value, json};
+
+use super::role;
+use super::roles::{change, find, only, parameters};
+use super::{READS, WRITES};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+
+/// Three endpoints for each: a setting is read, set, and set back.
+macro_rules! endpoints {
+    ($($at:literal: $setting:ident,)*) => {
+        /// All endpoints of single settings.
+        pub(super) const ENDPOINTS: &[Endpoint] = &[$(
+            Endpoint {
+                name: concat!("approle.role.", $at, ".read"),
+                at: concat!("role/*/", $at),
+                act: Act::Now(|context, role| read(context, role, &$setting)),
+                ..READS
+            },
+            Endpoint {
+                name: concat!("approle.role.", $at, ".write"),
+                at: concat!("role/*/", $at),
+                act: Act::Later(|context, role| Box::pin(write(context, role, &$setting))),
+                ..WRITES
+            },
+            Endpoint {
+                name: concat!("approle.role.", $at, ".reset"),
+                at: concat!("role/*/", $at),
+                verbs: &[Operation::Delete],
+                act: Act::Later(|context, role| Box::pin(reset(context, role, &$setting))),
+                ..WRITES
+            },
+        )*];
+    };
+}
+
+endpoints! {
+    "policies": POLICIES,
+    "period": PERIOD,
+    "bind-secret-id": BIND_SECRET_ID,
+    "secret-id-num-uses": SECRET_ID_NUM_USES,
+    "secret-id-ttl": SECRET_ID_TTL,
+    "secret-id-bound-cidrs": SECRET_ID_BOUND_CIDRS,
+    "bound-cidr-list": BOUND_CIDR_LIST,
+    "token-bound-cidrs": TOKEN_BOUND_CIDRS,
+    "token-num-uses": TOKEN_NUM_USES,
+    "token-ttl": TOKEN_TTL,
+    "token-max-ttl": TOKEN_MAX_TTL,
+}
+
+/// Fixed when a role is made.
+pub(super) const LOCAL_SECRET_IDS: Endpoint = Endpoint {
+    name: "approle.role.local-secret-ids.read",
+    at: "role/*/local-secret-ids",
+    act: Act::Now(|context, role| read(context, role, &Setting::new(&["local_secret_ids"], "{}"))),
+    ..READS
+};
+
+const POLICIES: Setting = Setting::new(&["token_policies", "policies"], r#"{"token_policies":[]}"#);
+const PERIOD: Setting =
+    Setting { missing: Some("period"), ..Setting::new(&["token_period", "period"], r#"{"token_period":0}"#) };
+const BIND_SECRET_ID: Setting = Setting::new(&["bind_secret_id"], r#"{"bind_secret_id":true}"#);
+const SECRET_ID_NUM_USES: Setting = Setting::new(&["secret_id_num_uses"], r#"{"secret_id_num_uses":0}"#);
+const SECRET_ID_TTL: Setting = Setting::new(&["secret_id_ttl"], r#"{"secret_id_ttl":0}"#);
+const SECRET_ID_BOUND_CIDRS: Setting =
+    Setting { missing: None, ..Setting::new(&["secret_id_bound_cidrs"], r#"{"secret_id_bound_cidrs":null}"#) };
+const BOUND_CIDR_LIST: Setting = Setting {
+    missing: None,
+    warning: Some("bound_cidr_list is the old name of secret_id_bound_cidrs: read that"),
+    ..Setting::new(&["bound_cidr_list"], "{}")
+};
+const TOKEN_BOUND_CIDRS: Setting =
+    Setting { missing: None, ..Setting::new(&["token_bound_cidrs"], r#"{"token_bound_cidrs":[]}"#) };
+const TOKEN_NUM_USES: Setting = Setting::new(&["token_num_uses"], r#"{"token_num_uses":0}"#);
+const TOKEN_TTL: Setting = Setting::new(&["token_ttl"], r#"{"token_ttl":0}"#);
+const TOKEN_MAX_TTL: Setting = Setting::new(&["token_max_ttl"], r#"{"token_max_ttl":0}"#);
+
+/// A setting of a role.
+#[derive(Clone, Copy, Debug)]
+struct Setting {
+    /// Its parameters: the name of now, then an old one where there is one.
+    names: &'static [&'static str],
+    /// What is said to be missing where none is given; `None` where that changes nothing.
+    missing: Option<&'static str>,
+    /// What a role has by itself, as the body that sets it.
+    unset: &'static str,
+    /// Said with every read.
+    warning: Option<&'static str>,
+}
+
+impl Setting {
+    const fn new(names: &'static [&'static str], unset: &'static str) -> Self {
+        Self { names, missing: Some(names[0]), unset, warning: None }
+    }
+}
+
+/// One setting, with its old name where it was set by that.
+fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
+    let mut shown = find(context, name)?.ok_or(Refusal::Absent)?.shown();
+    let mut data = Map::new();
+    for (at, name) in setting.names.iter().enumerate() {
+        match shown.remove(*name) {
+            // Networks that are not set are null here.
+            Some(value) if value == json!([]) && name.ends_with("_cidrs") => data.insert((*name).into(), Value::Null),
+            Some(value) => data.insert((*name).into(), value),
+            None if at == 0 => data.insert((*name).into(), Value::Null),
+            None => None,
+        };
+    }
+    let mut answer = Answer::data(&Value::Object(data));
+    setting.warning.into_iter().for_each(|warning| answer.warn(warning.to_owned()));
+    Ok(context.with_parameter_warnings(answer, &role::fields()))
+}
+
+/// Sets one setting, whatever else is given.
+async fn write(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
+    if setting.names.iter().all(|name| context.params.get(name).is_none())
+        && let Some(missing) = setting.missing
+    {
+        return Err(Refusal::malformed(format!("missing {missing}")));
+    }
+    let body = only(context.params, setting.names);
+    match change(context, name, &parameters(&body)?, false).await {
+        // Here, as in Vault, a network that is none is the caller's mistake.
+        Err(Refusal::Unnamed(text)) if text.contains("CIDR") => Err(Refusal::Malformed(text)),
+        changed => changed,
+    }
+}
+
+/// Sets one setting to what a role has by itself; no role is no error.
+async fn reset(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
+    match change(context, name, &parameters(setting.unset)?, false).await {
+        Err(Refusal::UnsupportedPath) => Ok(Answer::no_content()),
+        changed => changed,
+    }
+}

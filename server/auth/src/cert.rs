@@ -1,0 +1,66 @@
+//! TLS certificates: a machine logs in with the client certificate of its connection.
+//!
+//! Reading order: `config`, `role`, `crl`, `leaf` (what a certificate says), `chain` (who vouches for it), `login`.
+
+mod config;
+
+mod role;
+
+mod crl;
+
+mod leaf;
+
+mod chain;
+
+mod login;
+
+use super::entries::{self, logs_in, reads, writes};
+use super::import;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Engine;
+
+const KIND: &str = "cert";
+
+/// The log-in method.
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    endpoints: &[ENDPOINTS, &ROLES, &CRLS],
+    imports: &[
+        import::rows(entries::CONFIG, config::import),
+        import::rows("certs/", import::entry::<role::Role>),
+        import::rows("crls/", crl::import),
+    ],
+    renew: Some(login::renew),
+    ..entries::method::<role::Role>()
+};
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "cert.login", act: Act::Login(|context, _| Box::pin(login::login(context))), ..logs_in(KIND) },
+    Endpoint {
+        name: "cert.config.read",
+        at: "config",
+        act: Act::Now(|context, _| config::read(context)),
+        ..reads(KIND, "cert config")
+    },
+    Endpoint {
+        name: "cert.config.write",
+        at: "config",
+        act: Act::Later(|context, _| Box::pin(config::write(context))),
+        ..writes(KIND, "cert config")
+    },
+];
+
+const ROLES: [Endpoint; 5] = entries::endpoints::<role::Role>(
+    KIND,
+    "cert role",
+    "certs/*",
+    ["cert.roles", "cert.roles.list", "cert.role.read", "cert.role.write", "cert.role.delete"],
+);
+
+const CRLS: [Endpoint; 5] = entries::endpoints::<crl::Crl>(
+    KIND,
+    "cert crl",
+    "crls/*",
+    ["cert.crls", "cert.crls.list", "cert.crl.read", "cert.crl.write", "cert.crl.delete"],
+);

@@ -1,0 +1,60 @@
+//! `config`: the settings of a mount. It works without any.
+
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Params;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::entries;
+use crate::import::prepared;
+use crate::text::set;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::error::Refusal;
+
+/// Under the names of the parameters.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Config {
+    /// Tokens are renewed without their certificate.
+    pub(super) disable_binding: bool,
+    /// The alias gets the metadata of the token, for templates in policies.
+    pub(super) enable_identity_alias_metadata: bool,
+    /// Kept for clients that compare it.
+    ocsp_cache_size: i64,
+}
+
+impl Config {
+    fn update(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        set(&mut self.disable_binding, params.bool("disable_binding")?);
+        set(&mut self.enable_identity_alias_metadata, params.bool("enable_identity_alias_metadata")?);
+        set(&mut self.ocsp_cache_size, params.int("ocsp_cache_size")?);
+        Ok(())
+    }
+}
+
+pub(super) fn current(context: &Context<'_>) -> Result<Config, Refusal> {
+    Ok(entries::config::<Config>(context)?.map(|config| **config).unwrap_or_default())
+}
+
+pub(super) fn read(context: &Context<'_>) -> Result<Answer, Refusal> {
+    Ok(Answer::data(&json!(current(context)?)))
+}
+
+pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let (params, mount) = (context.params, context.mount()?.id);
+    let decide = |draft: &mut Draft<'_>| {
+        let mut config: Config = entries::get(draft, mount, entries::CONFIG)?.unwrap_or_default();
+        config.update(params)?;
+        entries::put(draft, mount, entries::CONFIG, &config)
+    };
+    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+}
+
+pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let mut config = Config::default();
+    config.update(&given.params(&[])?.0)?;
+    prepared(at, config, None)
+}

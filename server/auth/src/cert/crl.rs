@@ -1,0 +1,91 @@
+//! `crls/<name>`: revocation lists. An administrator writes them, so neither their signature nor their dates are checked.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::import::{At, Given, Prepared};
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_wire::fields::{Field, Params};
+use rustls_pki_types::CertificateRevocationListDer;
+use rustls_pki_types::pem::PemObject as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use x509_parser::prelude::X509Certificate;
+
+use crate::entries;
+use crate::entries::Entry;
+use crate::import::prepared;
+use crate::text::{given, pem, quoted, unsupported};
+
+/// The serial numbers of a list, in decimal. As in OpenBao they count for every authority of the mount.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Crl {
+    serials: BTreeSet<String>,
+}
+
+/// All lists of a mount, by name.
+pub(super) struct Revoked(Vec<(String, Arc<Parsed<Crl>>)>);
+
+impl Entry for Crl {
+    const FOLDER: &'static str = "crls";
+
+    fn fields() -> Vec<Field> {
+        vec![Field::captured("name"), Field::text("crl"), Field::text("url")]
+    }
+
+    fn update(&mut self, params: &Params<'_>, _: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
+        if !given(params, "url")?.is_empty() {
+            return Err(unsupported("fetching a CRL from a URL", "give the list in 'crl'"));
+        }
+        let text = pem(&given(params, "crl")?);
+        let unreadable = || Refusal::malformed("failed to parse CRL: give it in 'crl', as PEM");
+        let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
+        self.serials.clear();
+        for der in lists.ok().filter(|lists| !lists.is_empty()).ok_or_else(unreadable)? {
+            let (_, list) = x509_parser::parse_x509_crl(&der).map_err(|_| unreadable())?;
+            self.serials.extend(list.iter_revoked_certificates().map(|revoked| revoked.serial().to_string()));
+        }
+        Ok(Vec::new())
+    }
+
+    fn shown(&self) -> Value {
+        let serials: Map<_, _> = self.serials.iter().map(|serial| (serial.clone(), json!({}))).collect();
+        json!({ "cdp": null, "serials": serials })
+    }
+
+    fn missing(name: &str) -> Option<Refusal> {
+        Some(Refusal::malformed(format!("no such CRL {name}")))
+    }
+}
+
+impl Revoked {
+    pub(super) fn of(worker: &Worker, mount: &Mount) -> Result<Self, Refusal> {
+        let mut lists = Vec::new();
+        for name in entries::names::<Crl>(worker, mount)? {
+            lists.extend(entries::find(worker, mount, &name)?.map(|list| (name, list)));
+        }
+        Ok(Self(lists))
+    }
+
+    /// Refuses a certificate that is on a list.
+    pub(super) fn check(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+        match self.list_with(&certificate.serial.to_string()) {
+            Some(name) => Err(format!("{} is revoked by crls/{name}", quoted(&certificate.subject().to_string()))),
+            None => Ok(()),
+        }
+    }
+
+    /// The name of a list that has this serial number.
+    pub(super) fn list_with(&self, serial: &str) -> Option<&str> {
+        self.0.iter().find(|(_, list)| list.serials.contains(serial)).map(|(name, _)| name.as_str())
+    }
+}
+
+/// A list that comes from a Vault, which kept only its serial numbers.
+pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let serials = given.read::<String>()?.split_whitespace().map(str::to_owned).collect();
+    prepared(at, Crl { serials }, None)
+}

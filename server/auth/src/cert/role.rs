@@ -1,0 +1,164 @@
+//! `certs/<name>`: an authority or a single certificate that is trusted, the names that may log in, and what they get.
+
+use std::sync::OnceLock;
+
+use keyward_wire::fields::{Field, Params};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::leaf::{self, Leaf};
+use crate::entries;
+use crate::entries::Entry;
+use crate::entries::TokenRole;
+use crate::text::glob;
+use crate::text::pem;
+use crate::text::quoted;
+use crate::text::set;
+use crate::text::unsupported;
+use keyward_core::pipeline::login::Settings;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
+
+const FIELDS: [Field; 13] = [
+    Field::texts("allowed_common_names"),
+    Field::texts("allowed_dns_sans"),
+    Field::texts("allowed_email_sans"),
+    Field::texts("allowed_metadata_extensions"),
+    Field::texts("allowed_names"),
+    Field::texts("allowed_organizational_units"),
+    Field::texts("allowed_organizations"),
+    Field::texts("allowed_uri_sans"),
+    Field::text("certificate"),
+    Field::text("display_name"),
+    Field::duration("lease"),
+    Field::bool("ocsp_enabled"),
+    Field::texts("required_extensions"),
+];
+
+/// A role, under the names of its parameters. Lists that were never set are shown as null.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Role {
+    certificate: String,
+    pub(super) display_name: String,
+    allowed_names: Option<Vec<String>>,
+    allowed_common_names: Option<Vec<String>>,
+    allowed_dns_sans: Option<Vec<String>>,
+    allowed_email_sans: Option<Vec<String>>,
+    allowed_uri_sans: Option<Vec<String>>,
+    allowed_organizational_units: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    allowed_organizations: Option<Vec<String>>,
+    required_extensions: Option<Vec<String>>,
+    pub(super) allowed_metadata_extensions: Option<Vec<String>>,
+    pub(super) token: Settings,
+    #[serde(skip)]
+    trusted: OnceLock<Vec<CertificateDer<'static>>>,
+}
+
+impl TokenRole for Role {
+    fn token(&self) -> &Settings {
+        &self.token
+    }
+}
+
+impl Entry for Role {
+    const FOLDER: &'static str = "certs";
+
+    fn fields() -> Vec<Field> {
+        entries::role_fields(&FIELDS)
+    }
+
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal> {
+        if params.bool("ocsp_enabled")? == Some(true) {
+            return Err(unsupported("OCSP", "write a revocation list to crls/NAME"));
+        }
+        // The oldest name of `token_ttl`; the newer ones win.
+        set(&mut self.token.ttl_s, params.duration("lease")?);
+        let warnings = entries::update_token(params, mount, &mut self.token)?;
+        set(&mut self.certificate, params.string("certificate")?);
+        set(&mut self.display_name, params.string("display_name")?);
+        set(&mut self.allowed_names, params.strings("allowed_names")?);
+        set(&mut self.allowed_common_names, params.strings("allowed_common_names")?);
+        set(&mut self.allowed_dns_sans, params.strings("allowed_dns_sans")?);
+        set(&mut self.allowed_email_sans, params.strings("allowed_email_sans")?);
+        set(&mut self.allowed_uri_sans, params.strings("allowed_uri_sans")?);
+        set(&mut self.allowed_organizational_units, params.strings("allowed_organizational_units")?);
+        set(&mut self.allowed_organizations, params.strings("allowed_organizations")?);
+        set(&mut self.required_extensions, params.strings("required_extensions")?);
+        set(&mut self.allowed_metadata_extensions, params.strings("allowed_metadata_extensions")?);
+        if self.display_name.is_empty() {
+            name.clone_into(&mut self.display_name);
+        }
+        self.check().map_err(Refusal::malformed)?;
+        Ok(warnings)
+    }
+
+    fn shown(&self) -> Value {
+        let constant = json!({
+            "ocsp_ca_certificates": "",
+            "ocsp_enabled": false,
+            "ocsp_fail_open": false,
+            "ocsp_query_all_servers": false,
+            "ocsp_servers_override": null,
+        });
+        entries::role_shown(self, constant)
+    }
+}
+
+impl Role {
+    /// Its certificates. If the first one is an authority, all authorities among them are trusted; otherwise the first one alone.
+    pub(super) fn trusted(&self) -> &[CertificateDer<'static>] {
+        self.trusted.get_or_init(|| {
+            CertificateDer::pem_slice_iter(pem(&self.certificate).as_bytes())
+                .collect::<Result<_, _>>()
+                .unwrap_or_default()
+        })
+    }
+
+    /// Checks names and extensions: each list that is set must match one of the certificate's values.
+    pub(super) fn permits(&self, leaf: &Leaf<'_>) -> Result<(), String> {
+        let common = vec![leaf.common_name.clone()];
+        let any = [&common[..], &leaf.dns_names, &leaf.emails].concat();
+        for (setting, patterns, values) in [
+            ("allowed_names", &self.allowed_names, &any),
+            ("allowed_common_names", &self.allowed_common_names, &common),
+            ("allowed_dns_sans", &self.allowed_dns_sans, &leaf.dns_names),
+            ("allowed_email_sans", &self.allowed_email_sans, &leaf.emails),
+            ("allowed_uri_sans", &self.allowed_uri_sans, &leaf.uris),
+            ("allowed_organizational_units", &self.allowed_organizational_units, &leaf.units),
+            ("allowed_organizations", &self.allowed_organizations, &leaf.organizations),
+        ] {
+            let patterns = patterns.as_deref().unwrap_or_default();
+            if !patterns.is_empty() && !patterns.iter().any(|pattern| values.iter().any(|value| glob(pattern, value))) {
+                return Err(format!("{setting} matches none of {}", quoted(values)));
+            }
+        }
+        for required in self.required_extensions.iter().flatten() {
+            let (oid, pattern) = required.split_once(':').unwrap_or_default();
+            if !leaf.extension(oid).is_some_and(|value| glob(pattern, &value)) {
+                return Err(format!("the required extension {} is missing or differs", quoted(required)));
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        if self.certificate.contains("PRIVATE KEY-----") {
+            return Err(
+                "certificate holds a private key, which a read of the role would show; give the certificate alone",
+            );
+        }
+        let parsed: Vec<_> = self.trusted().iter().map(|der| leaf::parse(der)).collect::<Result<_, _>>()?;
+        let first = parsed.first().ok_or(leaf::UNREADABLE)?;
+        let usage = first.extended_key_usage().map_err(|_| leaf::UNREADABLE)?;
+        if !first.is_ca() && usage.is_some_and(|usage| !usage.value.client_auth && !usage.value.any) {
+            return Err("nonCA certificates should have TLS client authentication set as an extended key usage");
+        }
+        if self.required_extensions.iter().flatten().any(|required| !required.contains(':')) {
+            return Err("each of required_extensions has the form OID:PATTERN");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,272 @@
+//! Rows and endpoints that the JWT, Kubernetes and certificate methods share: one configuration, and folders of named entries.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Token;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
+use keyward_core::pipeline::listing;
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::pipeline::login::{Holder, Holders, Settings, causes, is_name, one_name, parsed, settings};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::event::EventKind;
+use keyward_model::{Id, SecretBytes, Table};
+use keyward_policy::Operation;
+use keyward_state::tree::Tree;
+use keyward_state::{Columns, Draft};
+use keyward_wire::answer::Answer;
+use keyward_wire::duration::format_seconds;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::gotext::quote;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::text::refuse_misspelt;
+
+/// Where a mount keeps its configuration.
+pub(super) const CONFIG: &str = "config";
+/// The answer to a caller who may not log in.
+pub(super) const DENIED: Refusal = Refusal::Forbidden(std::borrow::Cow::Borrowed("permission denied"));
+
+/// Names of token settings from before all methods shared them.
+const OLD_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs"];
+const OLD_FIELDS: [Field; 6] = [
+    Field::texts("policies"),
+    Field::duration("ttl"),
+    Field::duration("max_ttl"),
+    Field::duration("period"),
+    Field::int("num_uses"),
+    Field::texts("bound_cidrs"),
+];
+
+/// Something that administrators write, read, list and delete by name.
+pub(super) trait Entry: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Its folder, in paths and in rows.
+    const FOLDER: &'static str;
+    /// The parameters of a write.
+    fn fields() -> Vec<Field>;
+    /// Takes over the parameters that are given, and gives warnings.
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal>;
+    /// What a read shows.
+    fn shown(&self) -> Value;
+    /// How a read or a deletion of a missing entry is refused, if not as usual.
+    fn missing(_name: &str) -> Option<Refusal> {
+        None
+    }
+}
+
+/// An entry that gives tokens.
+pub(super) trait TokenRole: Entry {
+    /// What its tokens may be.
+    fn token(&self) -> &Settings;
+}
+
+/// A method with roles of this type, without its name and endpoints. Nothing locks: signatures cannot be guessed.
+pub(super) const fn method<T: TokenRole>() -> Engine {
+    Engine {
+        refuses: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !name.is_empty() && !is_name(name))),
+        renew: Some(renew::<T>),
+        holders: Some(Holders { noun: "role", names: names::<T>, find: holder::<T> }),
+        locks: false,
+        format: 4,
+        ..Engine::AUTH
+    }
+}
+
+/// An endpoint that reads an `object` of a method.
+pub(super) const fn reads(method: &'static str, object: &'static str) -> Endpoint {
+    Endpoint { told: Told { engine: method, ..Told::system(object) }, ..Endpoint::READ }
+}
+
+/// An endpoint that changes an `object` of a method.
+pub(super) const fn writes(method: &'static str, object: &'static str) -> Endpoint {
+    Endpoint { told: Told { engine: method, ..Told::config(object) }, ..Endpoint::WRITE }
+}
+
+/// The log-in endpoint of a method.
+pub(super) const fn logs_in(method: &'static str) -> Endpoint {
+    Endpoint {
+        at: "login",
+        guard: Guard::Login,
+        told: Told::new(EventKind::AuthSuccess, "login", method),
+        ..Endpoint::WRITE
+    }
+}
+
+/// The endpoints of a folder. `at` is `<folder>/*`; `names` are those of the folder itself, list, read, write and delete.
+pub(super) const fn endpoints<T: Entry>(
+    method: &'static str,
+    object: &'static str,
+    at: &'static str,
+    names: [&'static str; 5],
+) -> [Endpoint; 5] {
+    let (reads, writes, folder) = (reads(method, object), writes(method, object), at.split_at(at.len() - 1).0);
+    [
+        Endpoint { name: names[0], at: T::FOLDER, verbs: &[], ..reads },
+        Endpoint { name: names[1], at: folder, verbs: &[Operation::List], act: Act::Now(list::<T>), ..reads },
+        Endpoint { name: names[2], at, act: Act::Now(read::<T>), ..reads },
+        Endpoint {
+            name: names[3],
+            at,
+            exists: Some(|worker, _, mount, name| Ok(find::<T>(worker, mount, name)?.is_some())),
+            act: Act::Later(|context, name| Box::pin(write::<T>(context, name))),
+            ..writes
+        },
+        Endpoint {
+            name: names[4],
+            at,
+            verbs: &[Operation::Delete],
+            act: Act::Later(|context, name| Box::pin(delete::<T>(context, name))),
+            ..writes
+        },
+    ]
+}
+
+/// The configuration of the mount that answers.
+pub(super) fn config<T: DeserializeOwned + Send + Sync + 'static>(
+    context: &Context<'_>,
+) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
+    parsed::load(context.worker, context.mount()?.id, CONFIG)
+}
+
+/// An entry by its name, in any letter case.
+pub(super) fn find<T: Entry>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
+    if is_name(name) { parsed::load(worker, mount.id, &path::<T>(name)) } else { Ok(None) }
+}
+
+/// The names in a folder, sorted.
+pub(super) fn names<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> {
+    Ok(tree(mount.id).list(&*worker.app.barrier.keyring()?, worker.reader(), T::FOLDER)?)
+}
+
+/// The row at `path`, as all commands before this one leave it.
+pub(super) fn get<T: DeserializeOwned>(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<T>, Refusal> {
+    let key = tree(mount).key(draft.keyring(), path);
+    draft.get(Table::Entries, &key)?.map(|row| parsed::decode(&row.body)).transpose()
+}
+
+/// Writes the row at `path`.
+pub(super) fn put(draft: &mut Draft<'_>, mount: Id, path: &str, value: &impl Serialize) -> Result<(), Refusal> {
+    let body = serde_json::to_vec(value).map(SecretBytes::new).map_err(|error| Refusal::internal(error.to_string()))?;
+    tree(mount).add_folders(draft, path)?;
+    let key = tree(mount).key(draft.keyring(), path);
+    Ok(draft.put(Table::Entries, &key, Columns::default(), body.expose())?)
+}
+
+/// A role's own parameters with those of its tokens.
+pub(super) fn role_fields(own: &[Field]) -> Vec<Field> {
+    [&[Field::captured("name")], own, &settings::FIELDS, &OLD_FIELDS].concat()
+}
+
+/// Takes over the token settings of a role, and gives warnings.
+pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Settings) -> Result<Vec<String>, Refusal> {
+    let (mut warnings, max_s) = (token.update(params, OLD_NAMES)?, mount.max_lease());
+    if token.period_s > max_s {
+        let [period, max] = [token.period_s, max_s].map(|seconds| quote(&format_seconds(seconds)));
+        return Err(Refusal::malformed(format!(
+            "'period' of '{period}' is greater than the backend's maximum lease TTL of '{max}'"
+        )));
+    }
+    if token.max_ttl_s > max_s {
+        warnings.push("token max ttl is greater than the system or backend mount's maximum TTL value; issued tokens' max TTL value will be truncated".into());
+    }
+    Ok(warnings)
+}
+
+/// What a read shows of a role: its stored fields, which have the names of their parameters, and the members of `constant`.
+pub(super) fn role_shown(role: &impl TokenRole, constant: Value) -> Value {
+    let mut shown = role.token().shown();
+    for part in [json!(role), constant] {
+        if let Value::Object(members) = part {
+            shown.extend(members.into_iter().filter(|(name, _)| name != "token"));
+        }
+    }
+    Value::Object(shown)
+}
+
+/// Refuses a log-in from an address where its token would not work.
+pub(super) fn check_source(context: &Context<'_>, name: &str, token: &Settings) -> Result<(), Refusal> {
+    if token.permit(context.request.source) {
+        return Ok(());
+    }
+    Err(causes::refuse(context, DENIED, &format!("role {}: the address is not in token_bound_cidrs", quote(name))))
+}
+
+/// The role that the metadata of a token names under `key`.
+pub(super) fn role_of<T: Entry>(draft: &mut Draft<'_>, mount: &Mount, token: &Token, key: &str) -> Result<T, Refusal> {
+    let name = token.meta.as_ref().and_then(|meta| meta.get(key)).map_or("", String::as_str);
+    let gone = || Refusal::Unnamed(format!("failed to renew entry: role {name} does not exist during renewal").into());
+    get(draft, mount.id, &path::<T>(name))?.ok_or_else(gone)
+}
+
+fn renew<T: TokenRole>(
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    token: &Token,
+    _: &Context<'_>,
+) -> Result<Settings, Refusal> {
+    Ok(role_of::<T>(draft, mount, token, "role")?.token().clone().with_policies_of(token))
+}
+
+/// A role has no alias of its own: each of its callers has one.
+fn holder<T: TokenRole>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
+    Ok(find::<T>(worker, mount, name)?.map(|role| Holder {
+        alias: String::new(),
+        metadata: [].into(),
+        settings: role.token().clone(),
+    }))
+}
+
+fn list<T: Entry>(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    context.params.check(&listing::FIELDS)?;
+    let names = listing::page(context, names::<T>(context.worker, context.mount()?)?)?;
+    if names.is_empty() {
+        return Err(Refusal::Absent);
+    }
+    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &listing::FIELDS))
+}
+
+fn read<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let entry = find::<T>(context.worker, context.mount()?, &one_name(context, name)?)?;
+    Ok(Answer::data(&entry.ok_or_else(|| T::missing(name).unwrap_or(Refusal::Absent))?.shown()))
+}
+
+async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let (fields, mount, name) = (T::fields(), context.mount()?.id, one_name(context, name)?);
+    context.params.check(&fields)?;
+    refuse_misspelt(context.params, &fields)?;
+    let path = path::<T>(&name);
+    let decide = |draft: &mut Draft<'_>| {
+        let mut entry: T = get(draft, mount, &path)?.unwrap_or_default();
+        let warnings = entry.update(context.params, context.mount()?, &name)?;
+        put(draft, mount, &path, &entry).map(|()| warnings)
+    };
+    context
+        .write_answer(decide, |warnings| Ok(context.with_parameter_warnings(Answer::warned(warnings), &fields)))
+        .await
+}
+
+/// Tokens of a deleted role stay, and cannot be renewed.
+async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let (tree, path) = (tree(context.mount()?.id), path::<T>(&one_name(context, name)?));
+    let decide = |draft: &mut Draft<'_>| {
+        let key = tree.key(draft.keyring(), &path);
+        if !draft.exists(Table::Entries, &key)? {
+            return T::missing(name).map_or(Ok(()), Err);
+        }
+        Ok(draft.remove(Table::Entries, &key)?)
+    };
+    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+}
+
+/// The names of a mount's rows.
+pub(super) fn tree(mount: Id) -> Tree {
+    Tree { mount, leaves: Table::Entries }
+}
+
+fn path<T: Entry>(name: &str) -> String {
+    format!("{}/{}", T::FOLDER, name.to_ascii_lowercase())
+}

@@ -1,0 +1,151 @@
+//! `entity-alias`: the names of entities at the log-in methods.
+
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use serde_json::json;
+
+use super::{DELETE, LIST, changes, list, place, reads, shown, text};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::admit::free_name;
+use keyward_core::identity::subjects::records::Alias;
+use keyward_core::identity::subjects::records::Entity;
+use keyward_core::identity::subjects::records::Place;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
+
+const FIELDS: [Field; 5] = [
+    Field::text("id"),
+    Field::text("name"),
+    Field::text("canonical_id"),
+    Field::text("mount_accessor"),
+    Field::pairs("custom_metadata"),
+];
+const NOT_NAMED: Refusal =
+    Refusal::Malformed(std::borrow::Cow::Borrowed("'id' or 'mount_accessor' and 'name' must be provided"));
+
+/// The family.
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "identity.entity-alias.write",
+        at: "entity-alias",
+        act: Act::Later(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.entity-alias.ids",
+        at: "entity-alias/id/",
+        verbs: LIST,
+        act: Act::Now(|context, _| list::by_id(context, rows::ALIASES, shown::alias_by_id)),
+        ..READ
+    },
+    Endpoint { name: "identity.entity-alias.read", at: "entity-alias/id/*", act: Act::Now(read), ..READ },
+    Endpoint {
+        name: "identity.entity-alias.id.write",
+        at: "entity-alias/id/*",
+        act: Act::Later(|context, id| Box::pin(write(context, Some(id.into())))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.entity-alias.delete",
+        at: "entity-alias/id/*",
+        verbs: DELETE,
+        act: Act::Later(|context, id| Box::pin(delete(context, id))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint = reads("entity-alias");
+const WRITE: Endpoint = changes("entity-alias");
+
+fn read(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let keys = context.keys()?;
+    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let alias = Id::from_uuid(id).map_or(Ok(None), |id| rows::alias(rows, id))?.ok_or(Refusal::Absent)?;
+    let data = shown::alias(&context.worker.tables()?.mounts, &alias);
+    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+}
+
+/// Makes an alias, or changes the one that has this id or stands at this place.
+async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let place = place(context)?;
+    if id.is_none() && place.is_none() {
+        return Err(NOT_NAMED);
+    }
+    let entity = text(context, "canonical_id")?;
+    let custom_metadata = context.params.pairs("custom_metadata")?;
+    context
+        .write_answer(
+            |draft| {
+                let mut alias = wanted(draft, id.as_deref(), place.as_ref(), entity.as_deref())?;
+                if let Some(custom_metadata) = &custom_metadata {
+                    alias.custom_metadata.clone_from(custom_metadata);
+                }
+                alias.updated = draft.now();
+                change::put_alias(draft, &alias)?;
+                Ok(alias)
+            },
+            |alias| {
+                let data = json!({ "canonical_id": alias.entity.to_uuid(), "id": alias.id.to_uuid() });
+                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+            },
+        )
+        .await
+}
+
+/// The alias that a request names, at the place and with the entity that it wants.
+fn wanted(
+    draft: &mut Draft<'_>,
+    id: Option<&str>,
+    place: Option<&Place>,
+    entity: Option<&str>,
+) -> Result<Alias, Refusal> {
+    let known = match (id, place) {
+        (Some(id), _) => {
+            let known = Id::from_uuid(id).map_or(Ok(None), |id| rows::alias(draft, id))?;
+            Some(known.ok_or(Refusal::malformed("invalid alias ID"))?)
+        }
+        (None, Some(place)) => rows::alias_at(draft, place)?,
+        (None, None) => None,
+    };
+    let entity = match entity {
+        Some(id) => {
+            let found = Id::from_uuid(id).map_or(Ok(None), |id| rows::entity(draft, id))?;
+            Some(found.ok_or(Refusal::malformed("invalid canonical ID"))?.id)
+        }
+        None => None,
+    };
+    let now = draft.now();
+    if let Some(mut alias) = known {
+        alias.entity = entity.unwrap_or(alias.entity);
+        if let Some(place) = place {
+            alias.place = place.clone();
+        }
+        return Ok(alias);
+    }
+    let place = place.ok_or(NOT_NAMED)?.clone();
+    let entity = match entity {
+        Some(entity) => entity,
+        None => {
+            let entity = Entity::new(free_name(draft)?, now, draft.entropy());
+            change::put_entity(draft, &entity)?;
+            entity.id
+        }
+    };
+    Ok(Alias::new(entity, place, now, draft.entropy()))
+}
+
+async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    let Some(id) = Id::from_uuid(id) else { return Ok(Answer::no_content()) };
+    let remove = |draft: &mut Draft<'_>| match rows::alias(draft, id)? {
+        Some(alias) => change::remove_alias(draft, &alias),
+        None => Ok(()),
+    };
+    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+}

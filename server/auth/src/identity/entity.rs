@@ -1,0 +1,205 @@
+//! `entity`: people and machines, whichever way they log in.
+
+use std::collections::BTreeMap;
+
+use keyward_model::Id;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use serde_json::json;
+
+use super::{DELETE, LIST, changes, ids, list, reads, shown, text};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::admit::free_name;
+use keyward_core::identity::subjects::records::Entity;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::subjects::rules;
+
+const FIELDS: [Field; 5] = [
+    Field::text("id"),
+    Field::text("name"),
+    Field::pairs("metadata"),
+    Field::texts("policies"),
+    Field::bool("disabled"),
+];
+
+/// The family.
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "identity.entity.write",
+        at: "entity",
+        act: Act::Later(|context, _| {
+            Box::pin(async { write(context, text(context, "id")?, text(context, "name")?).await })
+        }),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.entity.batch-delete",
+        at: "entity/batch-delete",
+        act: Act::Later(|context, _| Box::pin(delete_some(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.entity.ids",
+        at: "entity/id/",
+        verbs: LIST,
+        act: Act::Now(|context, _| list::by_id(context, rows::ENTITIES, shown::entity_by_id)),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.entity.id.read",
+        at: "entity/id/*",
+        act: Act::Now(|context, id| read(context, Key::Id(id))),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.entity.id.write",
+        at: "entity/id/*",
+        act: Act::Later(|context, id| {
+            Box::pin(async { write(context, Some(id.into()), text(context, "name")?).await })
+        }),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.entity.id.delete",
+        at: "entity/id/*",
+        verbs: DELETE,
+        act: Act::Later(|context, id| Box::pin(delete(context, Key::Id(id)))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.entity.names",
+        at: "entity/name/",
+        verbs: LIST,
+        act: Act::Now(|context, _| list::by_name(context, rows::ENTITY_NAMES, shown::entity_by_name)),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.entity.name.read",
+        at: "entity/name/*",
+        act: Act::Now(|context, name| read(context, Key::Name(name))),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.entity.name.write",
+        at: "entity/name/*",
+        act: Act::Later(|context, name| Box::pin(write(context, None, Some(name.into())))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.entity.name.delete",
+        at: "entity/name/*",
+        verbs: DELETE,
+        act: Act::Later(|context, name| Box::pin(delete(context, Key::Name(name)))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint = reads("entity");
+const WRITE: Endpoint = changes("entity");
+
+/// What the path names an entity by.
+#[derive(Clone, Copy)]
+enum Key<'a> {
+    Id(&'a str),
+    Name(&'a str),
+}
+
+impl Key<'_> {
+    fn find(self, rows: &mut impl rows::Rows) -> Result<Option<Entity>, Refusal> {
+        match self {
+            Self::Id(id) => Id::from_uuid(id).map_or(Ok(None), |id| rows::entity(rows, id)),
+            Self::Name(name) => rows::entity_named(rows, name),
+        }
+    }
+}
+
+/// What a request changes; what it does not give stays.
+struct Wish {
+    metadata: Option<BTreeMap<String, String>>,
+    policies: Option<Vec<String>>,
+    disabled: Option<bool>,
+}
+
+fn read(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let keys = context.keys()?;
+    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let entity = key.find(rows)?.ok_or(Refusal::Absent)?;
+    let data = shown::entity(rows, &context.worker.tables()?.mounts, &entity)?;
+    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+}
+
+/// Makes an entity, or changes the one that has this id or this name.
+async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let wish = Wish {
+        metadata: context.params.pairs("metadata")?,
+        policies: context.params.strings("policies")?.map(|given| rules::policies(&given)).transpose()?,
+        disabled: context.params.bool("disabled")?,
+    };
+    context
+        .write_answer(
+            |draft| {
+                let known = match (&id, &name) {
+                    (Some(id), _) => {
+                        let absent = || Refusal::malformed("entity not found from id");
+                        let mut entity = Key::Id(id).find(draft)?.ok_or_else(absent)?;
+                        if let Some(name) = &name {
+                            entity.name.clone_from(name);
+                        }
+                        Some(entity)
+                    }
+                    (None, Some(name)) => Key::Name(name).find(draft)?,
+                    (None, None) => None,
+                };
+                let (is_new, now) = (known.is_none(), draft.now());
+                let mut entity = match (known, &name) {
+                    (Some(known), _) => known,
+                    (None, Some(name)) => Entity::new(name.clone(), now, draft.entropy()),
+                    (None, None) => Entity::new(free_name(draft)?, now, draft.entropy()),
+                };
+                if let Some(metadata) = &wish.metadata {
+                    entity.metadata.clone_from(metadata);
+                }
+                if let Some(policies) = &wish.policies {
+                    entity.policies.clone_from(policies);
+                }
+                entity.disabled = wish.disabled.unwrap_or(entity.disabled);
+                entity.updated = now;
+                change::put_entity(draft, &entity)?;
+                Ok(is_new.then_some(entity))
+            },
+            |made| {
+                let Some(made) = made else { return Ok(Answer::no_content()) };
+                let data = json!({ "aliases": null, "id": made.id.to_uuid(), "name": made.name });
+                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+            },
+        )
+        .await
+}
+
+async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+    let remove = |draft: &mut keyward_state::Draft<'_>| match key.find(draft)? {
+        Some(entity) => change::remove_entity(draft, entity.id),
+        None => Ok(()),
+    };
+    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+}
+
+async fn delete_some(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&[Field::texts("entity_ids")])?;
+    let ids = ids(context, "entity_ids", "entity")?.unwrap_or_default();
+    if ids.is_empty() {
+        return Err(Refusal::malformed("missing entity ids to delete"));
+    }
+    context
+        .write_answer(
+            |draft| ids.iter().try_for_each(|id| change::remove_entity(draft, *id)),
+            |()| Ok(Answer::no_content()),
+        )
+        .await
+}

@@ -1,0 +1,217 @@
+//! `group`: entities and groups that share policies.
+
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use serde_json::json;
+
+use super::{DELETE, LIST, changes, ids, list, reads, shown, text};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::Group;
+use keyward_core::identity::subjects::records::GroupKind;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::subjects::rules;
+
+const FIELDS: [Field; 7] = [
+    Field::text("id"),
+    Field::text("name"),
+    Field::text("type"),
+    Field::pairs("metadata"),
+    Field::texts("policies"),
+    Field::texts("member_entity_ids"),
+    Field::texts("member_group_ids"),
+];
+
+/// The family.
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "identity.group.write",
+        at: "group",
+        act: Act::Later(|context, _| {
+            Box::pin(async { write(context, text(context, "id")?, text(context, "name")?).await })
+        }),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.group.ids",
+        at: "group/id/",
+        verbs: LIST,
+        act: Act::Now(|context, _| list::by_id(context, rows::GROUPS, shown::group_by_id)),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.group.id.read",
+        at: "group/id/*",
+        act: Act::Now(|context, id| read(context, Key::Id(id))),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.group.id.write",
+        at: "group/id/*",
+        act: Act::Later(|context, id| {
+            Box::pin(async { write(context, Some(id.into()), text(context, "name")?).await })
+        }),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.group.id.delete",
+        at: "group/id/*",
+        verbs: DELETE,
+        act: Act::Later(|context, id| Box::pin(delete(context, Key::Id(id)))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.group.names",
+        at: "group/name/",
+        verbs: LIST,
+        act: Act::Now(|context, _| list::by_name(context, rows::GROUP_NAMES, shown::group_by_name)),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.group.name.read",
+        at: "group/name/*",
+        act: Act::Now(|context, name| read(context, Key::Name(name))),
+        ..READ
+    },
+    Endpoint {
+        name: "identity.group.name.write",
+        at: "group/name/*",
+        act: Act::Later(|context, name| Box::pin(write(context, None, Some(name.into())))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.group.name.delete",
+        at: "group/name/*",
+        verbs: DELETE,
+        act: Act::Later(|context, name| Box::pin(delete(context, Key::Name(name)))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint = reads("group");
+const WRITE: Endpoint = changes("group");
+
+/// What the path names a group by.
+#[derive(Clone, Copy)]
+enum Key<'a> {
+    Id(&'a str),
+    Name(&'a str),
+}
+
+impl Key<'_> {
+    fn find(self, rows: &mut impl rows::Rows) -> Result<Option<Group>, Refusal> {
+        match self {
+            Self::Id(id) => Id::from_uuid(id).map_or(Ok(None), |id| rows::group(rows, id)),
+            Self::Name(name) => rows::group_named(rows, name),
+        }
+    }
+}
+
+fn read(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let keys = context.keys()?;
+    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let group = key.find(rows)?.ok_or(Refusal::Absent)?;
+    let data = shown::group(rows, &context.worker.tables()?.mounts, &group)?;
+    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+}
+
+/// Makes a group, or changes the one that has this id or this name. What is not given stays.
+async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let kind = match text(context, "type")? {
+        None => None,
+        Some(word) => {
+            let unknown = || Refusal::malformed(format!("invalid group type \"{word}\""));
+            Some(GroupKind::named(&word).ok_or_else(unknown)?)
+        }
+    };
+    let metadata = context.params.pairs("metadata")?;
+    let policies = context.params.strings("policies")?.map(|given| rules::policies(&given)).transpose()?;
+    let entities = ids(context, "member_entity_ids", "entity")?;
+    let groups = ids(context, "member_group_ids", "group")?;
+    context
+        .write_answer(
+            |draft| {
+                let (mut group, is_new) = wanted(draft, id.as_deref(), name.as_deref(), kind)?;
+                if let Some(metadata) = &metadata {
+                    group.metadata.clone_from(metadata);
+                }
+                if let Some(policies) = &policies {
+                    group.policies.clone_from(policies);
+                }
+                group.updated = draft.now();
+                change::put_group(draft, &group)?;
+                if let Some(entities) = &entities {
+                    change::set_entities(draft, &group, entities)?;
+                }
+                if let Some(groups) = &groups {
+                    change::set_groups(draft, &group, groups)?;
+                }
+                Ok(is_new.then_some(group))
+            },
+            |made| {
+                let Some(made) = made else { return Ok(Answer::no_content()) };
+                let data = json!({ "id": made.id.to_uuid(), "name": made.name });
+                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+            },
+        )
+        .await
+}
+
+/// The group that a request names, with its name and kind, and whether it is new.
+fn wanted(
+    draft: &mut Draft<'_>,
+    id: Option<&str>,
+    name: Option<&str>,
+    kind: Option<GroupKind>,
+) -> Result<(Group, bool), Refusal> {
+    let known = match (id, name) {
+        (Some(id), name) => {
+            let mut group = Key::Id(id).find(draft)?.ok_or(Refusal::malformed("group not found from id"))?;
+            if let Some(name) = name {
+                name.clone_into(&mut group.name);
+            }
+            Some(group)
+        }
+        (None, Some(name)) => Key::Name(name).find(draft)?,
+        (None, None) => None,
+    };
+    let Some(group) = known else {
+        let name = match name {
+            Some(name) => name.to_owned(),
+            None => free_name(draft)?,
+        };
+        let kind = kind.unwrap_or(GroupKind::Internal);
+        return Ok((Group::new(name, kind, draft.now(), draft.entropy()), true));
+    };
+    if kind.is_some_and(|kind| kind != group.kind) {
+        return Err(Refusal::malformed("group type cannot be changed"));
+    }
+    Ok((group, false))
+}
+
+/// A name for a group that nobody named.
+pub(super) fn free_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
+    loop {
+        let mut drawn = [0; 4];
+        draft.entropy().fill(&mut drawn);
+        let name = format!("group_{}", hex::encode(drawn));
+        if rows::group_named(draft, &name)?.is_none() {
+            return Ok(name);
+        }
+    }
+}
+
+async fn delete(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
+    let remove = |draft: &mut Draft<'_>| match key.find(draft)? {
+        Some(group) => change::remove_group(draft, group.id),
+        None => Ok(()),
+    };
+    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+}

@@ -1,0 +1,142 @@
+//! `group-alias`: what log-in methods call external groups.
+
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use serde_json::json;
+
+use super::group::free_name;
+use super::{DELETE, LIST, changes, list, place, reads, shown, text};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::Group;
+use keyward_core::identity::subjects::records::GroupAlias;
+use keyward_core::identity::subjects::records::GroupKind;
+use keyward_core::identity::subjects::records::Place;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
+
+const FIELDS: [Field; 4] =
+    [Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];
+
+/// The family.
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "identity.group-alias.write",
+        at: "group-alias",
+        act: Act::Later(|context, _| Box::pin(async { write(context, text(context, "id")?).await })),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.group-alias.ids",
+        at: "group-alias/id/",
+        verbs: LIST,
+        act: Act::Now(|context, _| list::by_id(context, rows::GROUP_ALIASES, shown::group_alias_by_id)),
+        ..READ
+    },
+    Endpoint { name: "identity.group-alias.read", at: "group-alias/id/*", act: Act::Now(read), ..READ },
+    Endpoint {
+        name: "identity.group-alias.id.write",
+        at: "group-alias/id/*",
+        act: Act::Later(|context, id| Box::pin(write(context, Some(id.into())))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "identity.group-alias.delete",
+        at: "group-alias/id/*",
+        verbs: DELETE,
+        act: Act::Later(|context, id| Box::pin(delete(context, id))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint = reads("group-alias");
+const WRITE: Endpoint = changes("group-alias");
+
+/// The group that has the alias with this id, and the alias.
+fn find(rows: &mut impl rows::Rows, id: &str) -> Result<Option<(Group, GroupAlias)>, Refusal> {
+    let group = Id::from_uuid(id).map_or(Ok(None), |id| rows::group_with_alias(rows, id))?;
+    Ok(group.and_then(|group| group.alias.clone().map(|alias| (group, alias))))
+}
+
+fn read(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let keys = context.keys()?;
+    let rows = &mut rows::Seen { keyring: &keys, reader: context.reader() };
+    let (group, alias) = find(rows, id)?.ok_or(Refusal::Absent)?;
+    let data = shown::group_alias(&context.worker.tables()?.mounts, group.id, &alias);
+    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+}
+
+/// Gives an external group this alias, in place of the one that it had. A new alias that names no group gets a new one.
+async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let place = place(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
+    let group = text(context, "canonical_id")?;
+    context
+        .write_answer(
+            |draft| {
+                let (mut group, alias) = wanted(draft, id.as_deref(), group.as_deref(), &place)?;
+                let done = (group.id, alias.id);
+                group.alias = Some(alias);
+                change::put_group(draft, &group)?;
+                Ok(done)
+            },
+            |(group, alias)| {
+                let data = json!({ "canonical_id": group.to_uuid(), "id": alias.to_uuid() });
+                Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+            },
+        )
+        .await
+}
+
+/// The group that is to have an alias, and that alias, which may have been another group's.
+fn wanted(
+    draft: &mut Draft<'_>,
+    id: Option<&str>,
+    group: Option<&str>,
+    place: &Place,
+) -> Result<(Group, GroupAlias), Refusal> {
+    let now = draft.now();
+    let known = match id {
+        Some(id) => Some(find(draft, id)?.ok_or(Refusal::malformed("invalid alias ID"))?),
+        None => {
+            let group = rows::group_at(draft, place.mount, &place.name)?;
+            group.and_then(|group| group.alias.clone().map(|alias| (group, alias)))
+        }
+    };
+    let group = match (group, &known) {
+        (Some(id), _) => {
+            let group = Id::from_uuid(id).map_or(Ok(None), |id| rows::group(draft, id))?;
+            group.ok_or(Refusal::malformed("invalid canonical ID"))?
+        }
+        (None, Some((group, _))) => group.clone(),
+        (None, None) => Group::new(free_name(draft)?, GroupKind::External, now, draft.entropy()),
+    };
+    if group.kind == GroupKind::Internal {
+        return Err(Refusal::malformed("alias can't be set on an internal group"));
+    }
+    let Some((mut before, alias)) = known else {
+        let alias = GroupAlias { id: Id::random(draft.entropy()), place: place.clone(), created: now, updated: now };
+        return Ok((group, alias));
+    };
+    if before.id != group.id {
+        before.alias = None;
+        change::put_group(draft, &before)?;
+    }
+    Ok((group, GroupAlias { place: place.clone(), updated: now, ..alias }))
+}
+
+async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    let remove = |draft: &mut Draft<'_>| match find(draft, id)? {
+        Some((mut group, _)) => {
+            group.alias = None;
+            change::put_group(draft, &group)
+        }
+        None => Ok(()),
+    };
+    context.write_answer(remove, |()| Ok(Answer::no_content())).await
+}

@@ -1,0 +1,126 @@
+//! Lists of ids and of names, in pages, each with what helps to choose.
+
+use keyward_model::{Id, Table};
+use keyward_state::draft::open;
+use keyward_state::error::{integrity, storage};
+use keyward_state::keys::Keys;
+use keyward_wire::answer::Answer;
+use serde_json::{Map, Value, json};
+
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_core::pipeline::listing::FIELDS;
+use keyward_core::tables::mounts::MountTable;
+use keyward_core::error::Refusal;
+use keyward_core::authorization::rights::Rights;
+use keyward_core::identity::subjects::rows::Seen;
+use keyward_core::identity::subjects::rows::key;
+
+/// Rows that are read at a time.
+const ROWS_PER_LOOK: usize = 256;
+
+/// What a list says of the thing with this id, and under which name; `None` if it is gone.
+type Describe = fn(&mut Seen<'_>, &MountTable, Id) -> Result<Option<(String, Value)>, Refusal>;
+
+/// What has rows by id below `of`, in the order of its ids. Reads no more than the page.
+///
+/// # Errors
+/// There is nothing.
+pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let mut after = match context.params.string("after")?.filter(|after| !after.is_empty()) {
+        None => None,
+        Some(after) => {
+            let id = Id::from_uuid(&after).ok_or(Refusal::malformed("`after` is not an id"))?;
+            Some(key(of, id))
+        }
+    };
+    let keys = context.keys()?;
+    let mut page = Page::new(context, &keys, describe)?;
+    while page.has_room() {
+        let wanted = ROWS_PER_LOOK.min(page.room);
+        let rows = context.reader().children(Table::Subjects, &of.0, after.as_deref(), wanted).map_err(storage)?;
+        for row in &rows {
+            if let Some(id) = row.key.get(of.0.len()..).and_then(<[u8]>::first_chunk) {
+                page.add(Id(*id))?;
+            }
+        }
+        let Some(last) = rows.into_iter().next_back() else { break };
+        after = Some(last.key);
+    }
+    page.answer()
+}
+
+/// What has a name below `of`, in the order of the names in lower case.
+///
+/// # Errors
+/// There is nothing.
+pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let after = context.params.string("after")?.unwrap_or_default().to_ascii_lowercase().into_bytes();
+    let keys = context.keys()?;
+    let mut named = Vec::new();
+    for row in context.reader().children(Table::Subjects, &of.0, None, usize::MAX).map_err(storage)? {
+        let name = keys.names().open(of, row.key.get(of.0.len()..).unwrap_or_default()).map_err(integrity)?;
+        if name > after {
+            named.push((name, row));
+        }
+    }
+    named.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    let mut page = Page::new(context, &keys, describe)?;
+    for (_, row) in named {
+        if !page.has_room() {
+            break;
+        }
+        if let Some(id) = open(&keys, Table::Subjects, &row)?.body.expose().first_chunk() {
+            page.add(Id(*id))?;
+        }
+    }
+    page.answer()
+}
+
+/// A list in the making.
+struct Page<'a> {
+    context: &'a Context<'a>,
+    keys: &'a Keys,
+    describe: Describe,
+    /// How many names may still be added.
+    room: usize,
+    /// Where the policy hides names.
+    rights: Option<Rights<'a>>,
+    names: Vec<String>,
+    info: Map<String, Value>,
+}
+
+impl<'a> Page<'a> {
+    fn new(context: &'a Context<'a>, keys: &'a Keys, describe: Describe) -> Result<Self, Refusal> {
+        let rights = context.permit.keys_filter().map(|_| context.rights()).transpose()?;
+        let room = listing::limit(context)?.unwrap_or(usize::MAX);
+        Ok(Self { context, keys, describe, room, rights, names: Vec::new(), info: Map::new() })
+    }
+
+    fn has_room(&self) -> bool {
+        self.room > 0
+    }
+
+    fn add(&mut self, id: Id) -> Result<(), Refusal> {
+        let tables = self.context.worker.tables()?;
+        let rows = &mut Seen { keyring: self.keys, reader: self.context.reader() };
+        let Some((name, known)) = (self.describe)(rows, &tables.mounts, id)? else { return Ok(()) };
+        let hidden = self.rights.as_ref().zip(self.context.permit.keys_filter());
+        if hidden.is_none_or(|(rights, filter)| rights.show(filter, &self.context.request.path, &name)) {
+            self.info.insert(name.clone(), known);
+            self.names.push(name);
+            self.room = self.room.saturating_sub(1);
+        }
+        Ok(())
+    }
+
+    fn answer(self) -> Result<Answer, Refusal> {
+        if self.names.is_empty() {
+            return Err(Refusal::Absent);
+        }
+        let data = json!({ "key_info": self.info, "keys": self.names });
+        Ok(self.context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+    }
+}

@@ -1,0 +1,57 @@
+//! `entity/merge`: entities that turn out to be one.
+
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+
+use super::{changes, ids, text};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
+
+const FIELDS: [Field; 4] = [
+    Field::texts("from_entity_ids"),
+    Field::text("to_entity_id"),
+    Field::texts("conflicting_alias_ids_to_keep"),
+    Field::bool("force"),
+];
+
+/// The family.
+pub(super) const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "identity.entity.merge",
+    at: "entity/merge",
+    act: Act::Later(|context, _| Box::pin(merge(context))),
+    ..changes("entity")
+}];
+
+async fn merge(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&FIELDS)?;
+    let mut from = ids(context, "from_entity_ids", "entity")?.unwrap_or_default();
+    from.sort_unstable();
+    from.dedup();
+    if from.is_empty() {
+        return Err(Refusal::malformed("missing entity ids to merge from"));
+    }
+    let to = text(context, "to_entity_id")?.ok_or(Refusal::malformed("missing entity id to merge to"))?;
+    if from.iter().any(|id| id.to_uuid() == to) {
+        return Err(Refusal::malformed("to_entity_id should not be present in from_entity_ids"));
+    }
+    let keep = ids(context, "conflicting_alias_ids_to_keep", "alias")?.unwrap_or_default();
+    context
+        .write_answer(
+            |draft| {
+                let target = keyward_model::Id::from_uuid(&to).map_or(Ok(None), |id| rows::entity(draft, id))?;
+                let target = target.ok_or(Refusal::malformed("entity id to merge to is invalid"))?;
+                let mut sources = Vec::with_capacity(from.len());
+                for id in &from {
+                    let source = rows::entity(draft, *id)?;
+                    sources.push(source.ok_or(Refusal::malformed("entity id to merge from is invalid"))?);
+                }
+                change::merge_entities(draft, target, &sources, &keep)
+            },
+            |()| Ok(Answer::no_content()),
+        )
+        .await
+}

@@ -1,0 +1,216 @@
+//! Entities, aliases and groups as clients of Vault know them.
+
+use std::collections::BTreeMap;
+
+use keyward_model::{Id, Timestamp};
+use serde_json::{Value, json};
+
+use keyward_core::tables::mounts::MountTable;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::above;
+use keyward_core::identity::subjects::records::Alias;
+use keyward_core::identity::subjects::records::Entity;
+use keyward_core::identity::subjects::records::Group;
+use keyward_core::identity::subjects::records::GroupAlias;
+use keyward_core::identity::subjects::records::Place;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::subjects::rows::Rows;
+use keyward_core::identity::subjects::rows::Seen;
+
+/// The one namespace, as Vault calls it.
+const NAMESPACE: &str = "root";
+
+/// An entity, with its aliases and groups.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn entity(rows: &mut impl Rows, mounts: &MountTable, entity: &Entity) -> Result<Value, Refusal> {
+    let direct = rows::belongings(rows, entity.id)?.groups;
+    let all = above::all(entity.id, |of| Ok::<_, Refusal>(rows::belongings(rows, of)?.groups))?;
+    let inherited = all.iter().filter(|group| !direct.contains(group));
+    let aliases = rows::aliases_of(rows, entity.id)?;
+    Ok(json!({
+        "aliases": aliases.iter().map(|of| alias(mounts, of)).collect::<Vec<_>>(),
+        "creation_time": entity.created.rfc3339(),
+        "direct_group_ids": uuids(&direct),
+        "disabled": entity.disabled,
+        "group_ids": uuids(&all),
+        "id": entity.id.to_uuid(),
+        "inherited_group_ids": uuids(inherited),
+        "last_update_time": entity.updated.rfc3339(),
+        "merged_entity_ids": some(uuids(&entity.merged)),
+        "metadata": notes(&entity.metadata),
+        "name": entity.name,
+        "namespace_id": NAMESPACE,
+        "policies": entity.policies,
+    }))
+}
+
+/// An alias, alone or in its entity.
+pub(super) fn alias(mounts: &MountTable, alias: &Alias) -> Value {
+    let mut shown = placed(mounts, alias.id, alias.entity, &alias.place, (alias.created, alias.updated));
+    shown["custom_metadata"] = notes(&alias.custom_metadata);
+    shown["metadata"] = notes(&alias.metadata);
+    shown["local"] = false.into();
+    shown["merged_from_canonical_ids"] = some(uuids(&alias.merged_from));
+    shown
+}
+
+/// A group, with its members.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group(rows: &mut impl Rows, mounts: &MountTable, group: &Group) -> Result<Value, Refusal> {
+    let alias = group.alias.as_ref().map_or_else(|| json!({}), |alias| group_alias(mounts, group.id, alias));
+    Ok(json!({
+        "alias": alias,
+        "creation_time": group.created.rfc3339(),
+        "id": group.id.to_uuid(),
+        "last_update_time": group.updated.rfc3339(),
+        "member_entity_ids": some(uuids(&rows::members(rows, rows::ENTITY_MEMBERS, group.id)?)),
+        "member_group_ids": some(uuids(&rows::members(rows, rows::GROUP_MEMBERS, group.id)?)),
+        "metadata": notes(&group.metadata),
+        "name": group.name,
+        "namespace_id": NAMESPACE,
+        "parent_group_ids": some(uuids(&rows::belongings(rows, group.id)?.groups)),
+        "policies": group.policies,
+        "type": group.kind.name(),
+    }))
+}
+
+/// The alias of a group.
+pub(super) fn group_alias(mounts: &MountTable, group: Id, alias: &GroupAlias) -> Value {
+    placed(mounts, alias.id, group, &alias.place, (alias.created, alias.updated))
+}
+
+/// What a list of ids says of an entity.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn entity_by_id(
+    rows: &mut Seen<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(entity) = rows::entity(rows, id)? else { return Ok(None) };
+    let aliases = some(aliases_in_brief(rows, mounts, id)?);
+    Ok(Some((id.to_uuid(), json!({ "aliases": aliases, "name": entity.name }))))
+}
+
+/// What a list of names says of an entity.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn entity_by_name(
+    rows: &mut Seen<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(entity) = rows::entity(rows, id)? else { return Ok(None) };
+    let aliases = some(aliases_in_brief(rows, mounts, id)?);
+    Ok(Some((entity.name, json!({ "aliases": aliases, "id": id.to_uuid() }))))
+}
+
+/// What a list says of an alias.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn alias_by_id(
+    rows: &mut Seen<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(alias) = rows::alias(rows, id)? else { return Ok(None) };
+    let mut shown = brief(mounts, &alias.place);
+    shown["canonical_id"] = alias.entity.to_uuid().into();
+    Ok(Some((id.to_uuid(), shown)))
+}
+
+/// What a list of ids says of a group.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group_by_id(rows: &mut Seen<'_>, _: &MountTable, id: Id) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(group) = rows::group(rows, id)? else { return Ok(None) };
+    let mut shown = counts(rows, id)?;
+    shown["name"] = group.name.into();
+    Ok(Some((id.to_uuid(), shown)))
+}
+
+/// What a list of names says of a group.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group_by_name(rows: &mut Seen<'_>, _: &MountTable, id: Id) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(group) = rows::group(rows, id)? else { return Ok(None) };
+    let mut shown = counts(rows, id)?;
+    shown["id"] = id.to_uuid().into();
+    Ok(Some((group.name, shown)))
+}
+
+/// What a list says of a group's alias.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) fn group_alias_by_id(
+    rows: &mut Seen<'_>,
+    mounts: &MountTable,
+    id: Id,
+) -> Result<Option<(String, Value)>, Refusal> {
+    let Some(Group { id: group, alias: Some(alias), .. }) = rows::group_with_alias(rows, id)? else { return Ok(None) };
+    let mut shown = brief(mounts, &alias.place);
+    shown["canonical_id"] = group.to_uuid().into();
+    Ok(Some((id.to_uuid(), shown)))
+}
+
+fn counts(rows: &mut Seen<'_>, group: Id) -> Result<Value, Refusal> {
+    Ok(json!({
+        "num_member_entities": rows::members(rows, rows::ENTITY_MEMBERS, group)?.len(),
+        "num_parent_groups": rows::belongings(rows, group)?.groups.len(),
+    }))
+}
+
+fn aliases_in_brief(rows: &mut Seen<'_>, mounts: &MountTable, entity: Id) -> Result<Vec<Value>, Refusal> {
+    let aliases = rows::aliases_of(rows, entity)?.into_iter().map(|alias| {
+        let mut shown = brief(mounts, &alias.place);
+        shown["id"] = alias.id.to_uuid().into();
+        shown
+    });
+    Ok(aliases.collect())
+}
+
+/// A name, and the log-in method that knows it. Of one that is disabled only the accessor is left.
+fn brief(mounts: &MountTable, place: &Place) -> Value {
+    let mount = mounts.iter().find(|mount| mount.id == place.mount);
+    json!({
+        "mount_accessor": place.accessor,
+        "mount_path": mount.map_or("", |mount| &mount.path),
+        "mount_type": mount.map_or("", |mount| mount.type_name()),
+        "name": place.name,
+    })
+}
+
+fn placed(mounts: &MountTable, id: Id, of: Id, place: &Place, times: (Timestamp, Timestamp)) -> Value {
+    let mut shown = brief(mounts, place);
+    shown["canonical_id"] = of.to_uuid().into();
+    shown["creation_time"] = times.0.rfc3339().into();
+    shown["id"] = id.to_uuid().into();
+    shown["last_update_time"] = times.1.rfc3339().into();
+    shown["merged_from_canonical_ids"] = Value::Null;
+    shown["metadata"] = Value::Null;
+    shown["namespace_id"] = NAMESPACE.into();
+    shown
+}
+
+fn uuids<'a>(ids: impl IntoIterator<Item = &'a Id>) -> Vec<Value> {
+    ids.into_iter().map(|id| id.to_uuid().into()).collect()
+}
+
+/// A list; `null` if there is nothing in it.
+fn some(list: Vec<Value>) -> Value {
+    if list.is_empty() { Value::Null } else { list.into() }
+}
+
+fn notes(notes: &BTreeMap<String, String>) -> Value {
+    if notes.is_empty() { Value::Null } else { json!(notes) }
+}

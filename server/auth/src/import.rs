@@ -1,0 +1,63 @@
+//! Configurations and named entries of log-in methods that come from a Vault. No issuer and no cluster is asked meanwhile.
+
+use keyward_model::Table;
+use keyward_state::Draft;
+use serde::Serialize;
+
+use super::entries::{self, CONFIG, Entry};
+use super::text::check_name;
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Importer;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::pipeline::import::state_of;
+use keyward_core::pipeline::import::unknown_form;
+use keyward_core::error::Refusal;
+
+/// Rows that stand at the path of their item. `below` is the folder with its slash, or `config`.
+pub(super) const fn rows(
+    below: &'static str,
+    prepare: for<'a> fn(At<'a>, Given<'a>) -> Result<Prepared<'a>, Refusal>,
+) -> Importer {
+    Importer {
+        below,
+        object: "imported settings of a log-in method",
+        look: |draft, at| {
+            let key = entries::tree(at.mount.id).key(draft.keyring(), at.path);
+            Ok(draft.get(Table::Entries, &key)?.map(|row| row.body))
+        },
+        prepare,
+        remove,
+        keeps_removals: false,
+        tell: None,
+    }
+}
+
+/// An entry, by the parameters of a write.
+pub(super) fn entry<'a, T: Entry>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let ((params, note), mut entry) = (given.params(&T::fields())?, T::default());
+    entry.update(&params, at.mount, at.name)?;
+    prepared(at, entry, note)
+}
+
+/// What is ready to be put at the path of its item.
+pub(super) fn prepared<'a>(
+    at: At<'a>,
+    value: impl Serialize + 'a,
+    note: Option<String>,
+) -> Result<Prepared<'a>, Refusal> {
+    match at.path.split_once('/') {
+        Some((_, name)) => check_name(name)?,
+        None if at.path == CONFIG => {}
+        None => return Err(unknown_form()),
+    }
+    let state = Some(state_of(&value)?);
+    Ok(Prepared { state, note, ..Prepared::new(move |draft| entries::put(draft, at.mount.id, at.path, &value)) })
+}
+
+fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
+    let tree = entries::tree(at.mount.id);
+    let key = tree.key(draft.keyring(), at.path);
+    draft.remove(Table::Entries, &key)?;
+    Ok(tree.remove_empty_folders(draft, at.path)?)
+}

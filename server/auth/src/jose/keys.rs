@@ -1,0 +1,136 @@
+//! Public keys from PEM or from a JWK set (RFC 7517), parsed once for each algorithm that they can verify.
+
+use aws_lc_rs::signature::{self as lc, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm};
+use serde_json::Value;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
+use x509_parser::public_key::PublicKey;
+
+use super::token::{Claims, Jwt, decoded};
+use crate::text;
+use crate::text::quoted;
+
+/// Keys in a set.
+const KEYS_MAX: usize = 100;
+
+const RSA: [(&str, &RsaParameters); 6] = [
+    ("RS256", &lc::RSA_PKCS1_2048_8192_SHA256),
+    ("RS384", &lc::RSA_PKCS1_2048_8192_SHA384),
+    ("RS512", &lc::RSA_PKCS1_2048_8192_SHA512),
+    ("PS256", &lc::RSA_PSS_2048_8192_SHA256),
+    ("PS384", &lc::RSA_PSS_2048_8192_SHA384),
+    ("PS512", &lc::RSA_PSS_2048_8192_SHA512),
+];
+/// Each with the name of its curve.
+const CURVES: [(&str, &str, &dyn VerificationAlgorithm); 4] = [
+    ("ES256", "P-256", &lc::ECDSA_P256_SHA256_FIXED),
+    ("ES384", "P-384", &lc::ECDSA_P384_SHA384_FIXED),
+    ("ES512", "P-521", &lc::ECDSA_P521_SHA512_FIXED),
+    ("EdDSA", "Ed25519", &lc::ED25519),
+];
+
+/// Whether tokens may be signed with this algorithm. `none` and shared secrets never count.
+pub fn is_algorithm(name: &str) -> bool {
+    RSA.iter().any(|known| known.0 == name) || CURVES.iter().any(|known| known.0 == name)
+}
+
+/// The keys of an issuer.
+#[derive(Debug)]
+pub struct KeySet(Vec<Key>);
+
+#[derive(Debug)]
+struct Key {
+    id: Option<String>,
+    verifiers: Verifiers,
+}
+
+/// One key by the names of its algorithms.
+type Verifiers = Vec<(&'static str, ParsedPublicKey)>;
+
+impl KeySet {
+    /// From PEM texts of public keys or certificates.
+    ///
+    /// # Errors
+    /// A text holds anything else, such as a private key; there are too many.
+    pub fn from_pem(texts: &[String]) -> Result<Self, String> {
+        let mut keys = Vec::new();
+        for text in texts {
+            let text = text::pem(text);
+            let found: Option<Vec<Key>> =
+                Pem::iter_from_buffer(text.as_bytes()).map(|pem| of_pem(&pem.ok()?)).collect();
+            keys.extend(found.filter(|found| !found.is_empty()).ok_or(
+                "data does not contain any valid public keys: give RSA of 2048 bits or more, ECDSA or Ed25519, as PEM",
+            )?);
+        }
+        if keys.len() > KEYS_MAX { Err(format!("more than {KEYS_MAX} keys are given")) } else { Ok(Self(keys)) }
+    }
+
+    /// From a JWK set. Keys of unknown types and keys for encryption are left out.
+    ///
+    /// # Errors
+    /// It is no set, or has too many keys.
+    pub fn from_jwks(document: &Value) -> Result<Self, String> {
+        let keys = document["keys"].as_array().ok_or("the answer is not a JWK set: it has no list `keys`")?;
+        if keys.len() > KEYS_MAX {
+            return Err(format!("the JWK set has more than {KEYS_MAX} keys"));
+        }
+        Ok(Self(keys.iter().filter_map(of_jwk).collect()))
+    }
+
+    /// Verifies the signature, and gives the claims.
+    ///
+    /// # Errors
+    /// No key of the set made it.
+    pub fn verify(&self, token: &Jwt<'_>) -> Result<Claims, String> {
+        let (id, algorithm) = (&token.header.kid, token.algorithm());
+        let named = self.0.iter().filter(|key| id.is_none() || key.id.is_none() || key.id == *id);
+        let mut fitting = named.flat_map(|key| &key.verifiers).filter(|(name, _)| *name == algorithm).peekable();
+        if fitting.peek().is_none() {
+            return Err(format!("no {algorithm} key is known for the key id {}", quoted(id)));
+        }
+        if !fitting.any(|(_, key)| key.verify_sig(token.signed.as_bytes(), token.signature.expose()).is_ok()) {
+            return Err("the signature is not from any known key".into());
+        }
+        token.unverified_claims()
+    }
+}
+
+fn of_pem(pem: &Pem) -> Option<Key> {
+    let info = match SubjectPublicKeyInfo::from_der(&pem.contents) {
+        Ok((_, info)) => info,
+        Err(_) => pem.parse_x509().ok()?.tbs_certificate.subject_pki,
+    };
+    let verifiers = match info.parsed() {
+        Ok(PublicKey::RSA(key)) => of_rsa(key.modulus, key.exponent)?,
+        _ => vec![
+            CURVES.iter().find_map(|(name, _, curve)| Some((*name, ParsedPublicKey::new(*curve, info.raw).ok()?)))?,
+        ],
+    };
+    Some(Key { id: None, verifiers })
+}
+
+fn of_jwk(jwk: &Value) -> Option<Key> {
+    if jwk["use"].as_str().is_some_and(|usage| usage != "sig") {
+        return None;
+    }
+    let number = |name: &str| decoded(jwk[name].as_str()?);
+    let on_curve = |point: Vec<u8>| {
+        let (name, _, curve) = CURVES.iter().find(|known| jwk["crv"] == known.1)?;
+        Some(vec![(*name, ParsedPublicKey::new(*curve, point).ok()?)])
+    };
+    let mut verifiers = match jwk["kty"].as_str()? {
+        "RSA" => of_rsa(&number("n")?, &number("e")?)?,
+        "EC" => on_curve([vec![4], number("x")?, number("y")?].concat())?,
+        "OKP" => on_curve(number("x")?)?,
+        _ => return None,
+    };
+    verifiers.retain(|(name, _)| jwk["alg"].as_str().is_none_or(|only| only == *name));
+    Some(Key { id: jwk["kid"].as_str().map(str::to_owned), verifiers })
+}
+
+fn of_rsa(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {
+    let [n, e] =
+        [modulus, exponent].map(|number| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
+    let parts = (2048..=8192).contains(&(n.len() * 8)).then_some(RsaPublicKeyComponents { n, e })?;
+    RSA.iter().map(|(name, padding)| Some((*name, parts.to_parsed_public_key(padding).ok()?))).collect()
+}

@@ -1,0 +1,168 @@
+//! Keys that an issuer publishes: fetched when a log-in needs them, by one request at a time, and kept through an outage.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::{Claims, Jwt, KeySet};
+use crate::remote;
+use crate::remote::Trust;
+
+/// Seconds after which the keys are fetched again.
+const FRESH_S: i64 = 300;
+/// Seconds for which the last keys count while the issuer does not answer.
+const USABLE_S: i64 = 24 * 3600;
+/// Seconds between two fetches, however many tokens name an unknown key.
+const PAUSE_S: i64 = 5;
+/// How long a log-in that the old keys accept waits for new ones.
+const STALE_WAIT: Duration = Duration::from_secs(1);
+
+/// What was fetched: the keys, and what else a method needs to know of the issuer.
+pub(in crate) struct Document<T> {
+    pub(in crate) keys: KeySet,
+    pub(in crate) issuer: T,
+}
+
+type Fetching<T> = Pin<Box<dyn Future<Output = Result<Document<T>, String>>>>;
+
+/// The keys of one issuer, for all threads.
+pub(in crate) struct Published<T> {
+    trust: Arc<Trust>,
+    fetch: Box<dyn Fn(Arc<Trust>) -> Fetching<T> + Send + Sync>,
+    state: watch::Sender<State<T>>,
+}
+
+struct State<T> {
+    /// The last good answer, and its second.
+    known: Option<(Arc<Document<T>>, i64)>,
+    /// When the last fetch ended.
+    tried_s: Option<i64>,
+    /// Why it failed.
+    failure: Option<String>,
+    running: bool,
+}
+
+impl<T: 'static> Published<T> {
+    /// Nothing is fetched yet.
+    pub(in crate) fn new<F>(trust: Trust, fetch: impl Fn(Arc<Trust>) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Document<T>, String>> + 'static,
+    {
+        let state = watch::Sender::new(State { known: None, tried_s: None, failure: None, running: false });
+        Self { trust: Arc::new(trust), fetch: Box::new(move |trust| Box::pin(fetch(trust))), state }
+    }
+
+    /// What the issuer publishes.
+    pub(in crate) async fn current(&self) -> Result<Arc<Document<T>>, String> {
+        if let Some(fresh) = self.younger_than(FRESH_S) {
+            return Ok(fresh);
+        }
+        self.start_fetch();
+        if self.younger_than(USABLE_S).is_none() {
+            self.wait(remote::TIMEOUT).await;
+        } else if self.failure().is_none() {
+            self.wait(STALE_WAIT).await;
+        }
+        self.younger_than(USABLE_S).ok_or_else(|| {
+            let why = self.failure().unwrap_or_else(|| "the issuer did not answer in time".into());
+            format!("the keys cannot be fetched: {why}")
+        })
+    }
+
+    /// Verifies a signature. If the known keys refuse it, the issuer may have rotated them, and is asked again.
+    pub(in crate) async fn verify(&self, token: &Jwt<'_>) -> Result<(Claims, Arc<Document<T>>), String> {
+        let known = self.current().await?;
+        let cause = match known.keys.verify(token) {
+            Ok(claims) => return Ok((claims, known)),
+            Err(cause) => cause,
+        };
+        self.start_fetch();
+        self.wait(remote::TIMEOUT).await;
+        match (self.younger_than(USABLE_S), self.failure()) {
+            (Some(newer), _) if !Arc::ptr_eq(&newer, &known) => Ok((newer.keys.verify(token)?, newer)),
+            (_, Some(why)) => Err(format!("{cause}, and newer keys cannot be fetched: {why}")),
+            (_, None) => Err(cause),
+        }
+    }
+
+    fn younger_than(&self, seconds: i64) -> Option<Arc<Document<T>>> {
+        let (document, at_s) = self.state.borrow().known.clone()?;
+        ((self.trust.now_s() - at_s).abs() < seconds).then_some(document)
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.state.borrow().failure.clone()
+    }
+
+    /// Starts a fetch in a task of its own, unless one is running or has just ended.
+    fn start_fetch(&self) {
+        let now_s = self.trust.now_s();
+        let is_due = self.state.send_if_modified(|state| {
+            let is_due = !state.running && state.tried_s.is_none_or(|at_s| (now_s - at_s).abs() >= PAUSE_S);
+            state.running |= is_due;
+            is_due
+        });
+        if !is_due {
+            return;
+        }
+        let (state, trust) = (self.state.clone(), Arc::clone(&self.trust));
+        let fetching = (self.fetch)(Arc::clone(&trust));
+        drop(tokio::task::spawn_local(async move {
+            let fetched = fetching.await;
+            let (now_s, failure) = (trust.now_s(), fetched.as_ref().err().cloned());
+            if let Some(error) = &failure {
+                tracing::warn!(%error, "the keys of an issuer cannot be fetched");
+            }
+            state.send_modify(|state| {
+                let known = fetched.ok().map(|document| (Arc::new(document), now_s)).or(state.known.take());
+                *state = State { known, tried_s: Some(now_s), failure, running: false };
+            });
+        }));
+    }
+
+    async fn wait(&self, limit: Duration) {
+        let mut changes = self.state.subscribe();
+        drop(tokio::time::timeout(limit, changes.wait_for(|state| !state.running)).await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use keyward_model::{ManualClock, Timestamp};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn keys_are_refreshed_and_outlast_an_outage_for_a_day() {
+        let (clock, fetches) = (Arc::new(ManualClock::new(Timestamp(0))), Arc::new(AtomicU32::new(0)));
+        let counted = Arc::clone(&fetches);
+        let published = Published::new(Trust::at(Arc::<ManualClock>::clone(&clock)), move |_| {
+            let issuer = counted.fetch_add(1, Ordering::SeqCst) + 1;
+            async move {
+                if issuer > 2 { Err("down".into()) } else { Ok(Document { keys: KeySet::from_pem(&[])?, issuer }) }
+            }
+        });
+        let steps = [
+            (0, Some(1), 1),
+            (FRESH_S - 1, Some(1), 1),
+            (1, Some(2), 2),
+            (FRESH_S, Some(2), 3),
+            (1, Some(2), 3),
+            (USABLE_S, None, 4),
+            (1, None, 4),
+        ];
+        let run = async {
+            for (seconds, answer, count) in steps {
+                clock.advance(seconds);
+                let (first, second) = tokio::join!(published.current(), published.current());
+                assert_eq!([first, second].map(|found| found.ok().map(|found| found.issuer)), [answer; 2]);
+                assert_eq!(fetches.load(Ordering::SeqCst), count);
+            }
+        };
+        tokio::task::LocalSet::new().run_until(run).await;
+    }
+}

@@ -1,0 +1,76 @@
+//! JWT and OIDC: machines log in with a token that a trusted issuer signed, people through their browser.
+//!
+//! Reading order: `config`, `issuer` (where keys come from), `role`, `login`, `state` and `browser` (the authorization code flow).
+
+mod config;
+
+mod issuer;
+
+mod role;
+
+mod login;
+
+mod state;
+
+mod browser;
+
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+
+use super::entries::{self, logs_in, reads, writes};
+use super::import;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::endpoint::Guard;
+use keyward_core::pipeline::endpoint::Told;
+
+/// The method under the name for machines.
+pub static JWT: Engine = Engine { kind: "jwt", ..METHOD };
+/// The same method under the name for people: rules see its callers as users.
+pub static OIDC: Engine = Engine { kind: "oidc", ..METHOD };
+
+const METHOD: Engine = Engine {
+    endpoints: &[ENDPOINTS, &ROLES],
+    imports: &[import::rows(entries::CONFIG, config::import), import::rows("role/", import::entry::<role::Role>)],
+    ..entries::method::<role::Role>()
+};
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "jwt.login", act: Act::Login(|context, _| Box::pin(login::login(context))), ..logs_in("jwt") },
+    Endpoint {
+        name: "jwt.oidc.auth_url",
+        at: "oidc/auth_url",
+        verbs: &[Operation::Update],
+        guard: Guard::Login,
+        told: Told::new(EventKind::SysRead, "begin_login", "jwt"),
+        act: Act::Later(|context, _| Box::pin(browser::auth_url(context))),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "jwt.oidc.callback",
+        at: "oidc/callback",
+        verbs: &[Operation::Read],
+        act: Act::Login(|context, _| Box::pin(browser::callback(context))),
+        ..logs_in("jwt")
+    },
+    Endpoint {
+        name: "jwt.config.read",
+        at: "config",
+        act: Act::Later(|context, _| Box::pin(config::read(context))),
+        ..reads("jwt", "jwt config")
+    },
+    Endpoint {
+        name: "jwt.config.write",
+        at: "config",
+        act: Act::Later(|context, _| Box::pin(config::write(context))),
+        ..writes("jwt", "jwt config")
+    },
+];
+
+const ROLES: [Endpoint; 5] = entries::endpoints::<role::Role>(
+    "jwt",
+    "jwt role",
+    "role/*",
+    ["jwt.roles", "jwt.roles.list", "jwt.role.read", "jwt.role.write", "jwt.role.delete"],
+);

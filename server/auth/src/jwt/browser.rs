@@ -1,0 +1,163 @@
+//! The authorization code flow of OpenID Connect, with PKCE. A client asks for `oidc/auth_url`, sends the browser there, and brings
+//! the code that the provider redirects to it to `oidc/callback`.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use keyward_model::{Secret, SecretBytes};
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use url::{Url, form_urlencoded};
+
+use super::config::Config;
+use super::issuer::{self, Issuer, Keys, Provider};
+use super::login;
+use super::role::Role;
+use super::state::State;
+use crate::entries;
+use crate::jose::Claims;
+use crate::jose::published::Document;
+use crate::remote::bearer;
+use crate::text::credential;
+use crate::text::given;
+use crate::text::quoted;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::Claim;
+use keyward_core::pipeline::login::causes;
+use keyward_core::error::Refusal;
+
+const NO_CLIENT: &str = "OIDC login is not configured for this mount";
+/// Seconds that the provider's clock may be off in `auth_time`.
+const AUTH_TIME_SKEW_S: i64 = 60;
+
+pub(super) async fn auth_url(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let config = login::config(context)?;
+    if config.public.oidc_client_id.is_empty() {
+        return Err(Refusal::malformed(NO_CLIENT));
+    }
+    let (name, redirect_uri) = (login::role_name(context, &config)?, given(context.params, "redirect_uri")?);
+    let role = entries::find::<Role>(context.worker, context.mount()?, &name)?;
+    let role = role.ok_or_else(|| Refusal::malformed(format!("role {} could not be found", quoted(&name))))?;
+    if redirect_uri.is_empty() {
+        return Err(Refusal::malformed("missing redirect_uri"));
+    }
+    if !role.allowed_redirect_uris.iter().flatten().any(|allowed| is_same_redirect(allowed, &redirect_uri)) {
+        let cause = format!("role {}: {} is not in allowed_redirect_uris", quoted(&name), quoted(&redirect_uri));
+        causes::note(context, &cause);
+        // Vault's clients expect an empty URL here.
+        let mut answer = Answer::data(&json!({ "auth_url": "" }));
+        answer.warn(cause);
+        return Ok(answer);
+    }
+    let down = Refusal::Unavailable("the OIDC provider is not available; the server's log has the cause".into());
+    let document = discovered(context, &config).await.map_err(|cause| causes::refuse(context, down, &cause))?;
+    let mut url = document.issuer.provider.as_ref().ok_or(Refusal::malformed(NO_CLIENT))?.authorization.clone();
+    let state = State::begin(context, &config.public, name, redirect_uri)?;
+    let scopes = role.oidc_scopes.iter().flatten().map(String::as_str).filter(|scope| *scope != "openid");
+    url.query_pairs_mut()
+        .append_pair("client_id", &config.public.oidc_client_id)
+        .append_pair("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(state.verifier.expose())))
+        .append_pair("code_challenge_method", "S256")
+        .append_pair("nonce", &state.nonce)
+        .append_pair("redirect_uri", &state.facts.redirect_uri)
+        .append_pair("response_type", "code")
+        .append_pair("scope", &std::iter::once("openid").chain(scopes).collect::<Vec<_>>().join(" "))
+        .append_pair("state", &state.text)
+        .extend_pairs((role.max_age > 0).then(|| ("max_age", role.max_age.to_string())));
+    Ok(Answer::data(&json!({ "auth_url": url.as_str() })))
+}
+
+pub(super) async fn callback<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
+    let config = login::config(context)?;
+    let state = State::resume(context, &config.public)?.ok_or_else(|| {
+        let answer = Refusal::LoginFailed("Vault login failed. Expired or missing OAuth state.");
+        causes::refuse(context, answer, "the state is unknown or has expired, or the client_nonce differs")
+    })?;
+    let (name, code) = (&state.facts.role, credential(context.params, "code")?);
+    let role = login::role(context, name)?;
+    if code.expose().is_empty() {
+        let error = quoted(&given(context.params, "error")?);
+        return Err(login::refuse(context, name, &format!("the provider sent no code; its error is {error}")));
+    }
+    let claims = claims(context, &config, &role, &state, code.expose()).await;
+    login::admit(context, config, name, role, &claims.map_err(|cause| login::refuse(context, name, &cause))?)
+}
+
+async fn discovered(context: &Context<'_>, config: &Config) -> Result<Arc<Document<Issuer>>, String> {
+    let Keys::Published(published) = config.keys(context)? else { return Err(NO_CLIENT.into()) };
+    published.current().await
+}
+
+/// The claims of the ID token that a code stands for (OpenID Connect Core, 3.1.3.7), completed by the UserInfo endpoint.
+async fn claims(
+    context: &Context<'_>,
+    config: &Config,
+    role: &Role,
+    state: &State,
+    code: &str,
+) -> Result<Claims, String> {
+    let document = discovered(context, config).await?;
+    let (provider, client) = (document.issuer.provider.as_ref().ok_or(NO_CLIENT)?, &config.public.oidc_client_id);
+    let tokens = exchange(provider, config, state, code).await?;
+    let id_token = tokens["id_token"].as_str().ok_or("the provider's answer has no id_token")?;
+    let mut claims = issuer::verify(context, config, id_token).await?;
+    claims.time("exp")?.ok_or("the ID token has no claim \"exp\"")?;
+    claims.text("sub")?.ok_or("the ID token has no claim \"sub\"")?;
+    claims.check_audience(std::slice::from_ref(client))?;
+    if claims.get("azp").is_some() || claims.texts("aud")?.is_some_and(|audiences| audiences.len() > 1) {
+        claims.check("azp", client)?;
+    }
+    if claims.text("nonce")? != Some(&state.nonce) {
+        return Err("the nonce of the ID token is not that of this log-in".into());
+    }
+    let earliest = state.facts.begun_s - role.max_age - AUTH_TIME_SKEW_S;
+    if role.max_age > 0 && claims.time("auth_time")?.is_none_or(|at| at < earliest) {
+        return Err("claim \"auth_time\" is missing or older than max_age".into());
+    }
+    if let (Some(userinfo), Some(access_token)) = (&provider.userinfo, tokens["access_token"].as_str()) {
+        match userinfo.get("", Some(&bearer(access_token))).await {
+            Ok(more) if more.get("sub") == claims.get("sub") => claims.complete(more),
+            Ok(_) => return Err("the UserInfo endpoint describes another subject than the ID token".into()),
+            // Some providers refuse their own access tokens there. A role that needs one of its claims refuses the log-in.
+            Err(error) => tracing::warn!(%error, "a log-in goes on without the claims of the UserInfo endpoint"),
+        }
+    }
+    Ok(claims)
+}
+
+/// Redeems a code. The client's credentials go in the header, or in the form if the provider refuses that.
+async fn exchange(provider: &Provider, config: &Config, state: &State, code: &str) -> Result<Value, String> {
+    let client = [("client_id", &config.public.oidc_client_id), ("client_secret", config.client_secret.expose())];
+    let form = |more: &[(&str, &String)]| {
+        let form = form_urlencoded::Serializer::new(String::new())
+            .append_pair("grant_type", "authorization_code")
+            .append_pair("code", code)
+            .append_pair("code_verifier", state.verifier.expose())
+            .append_pair("redirect_uri", &state.facts.redirect_uri)
+            .extend_pairs(more)
+            .finish();
+        Some(("application/x-www-form-urlencoded", SecretBytes::new(form.into_bytes())))
+    };
+    let pair = Secret::new(
+        client.map(|(_, text)| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()))).join(":"),
+    );
+    let basic = Secret::new(format!("Basic {}", STANDARD.encode(pair.expose())));
+    let mut reply = provider.token.send("", Some(&basic), form(&[])).await?;
+    if matches!(reply.status.as_u16(), 400 | 401) && reply.body["error"] != "invalid_grant" {
+        reply = provider.token.send("", None, form(&client)).await?;
+    }
+    provider.token.object(reply)
+}
+
+/// Redirect URIs match exactly, except for the port of one on loopback (RFC 8252, 7.3).
+fn is_same_redirect(allowed: &str, asked: &str) -> bool {
+    let without_port = |text: &str| {
+        // Only the normal form counts: the provider may read another one differently.
+        let mut url = Url::parse(text).ok().filter(|url| url.as_str() == text)?;
+        url.set_port(None).ok()?;
+        matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")).then_some(url)
+    };
+    allowed == asked || without_port(allowed).is_some_and(|allowed| Some(allowed) == without_port(asked))
+}

@@ -1,0 +1,185 @@
+//! `config`: which issuer a mount trusts. A write replaces all of it, so a new address never gets the old client secret.
+
+use std::sync::OnceLock;
+
+use keyward_model::Secret;
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::gotext::quote;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::issuer::{Keys, WELL_KNOWN};
+use crate::entries;
+use crate::import::prepared;
+use crate::jose::is_algorithm;
+use crate::text::credential;
+use crate::text::given;
+use crate::text::unsupported;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::error::Refusal;
+use keyward_peers::secret_text;
+
+const FIELDS: [Field; 16] = [
+    Field::text("bound_issuer"),
+    Field::text("default_role"),
+    Field::text("jwks_ca_pem"),
+    Field::text("jwks_url"),
+    Field::texts("jwt_supported_algs"),
+    Field::texts("jwt_validation_pubkeys"),
+    Field::bool("namespace_in_state"),
+    Field::text("oidc_client_id"),
+    Field::text("oidc_client_secret"),
+    Field::text("oidc_discovery_ca_pem"),
+    Field::text("oidc_discovery_url"),
+    Field::text("oidc_response_mode"),
+    Field::texts("oidc_response_types"),
+    Field::texts("override_allowed_server_names"),
+    Field::map("provider_config"),
+    Field::bool("skip_jwks_validation"),
+];
+
+/// The configuration of a mount.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Config {
+    pub(super) public: Public,
+    #[serde(with = "secret_text")]
+    pub(super) client_secret: Secret<String>,
+    #[serde(skip)]
+    keys: OnceLock<Result<Keys, String>>,
+}
+
+/// The part that a read shows, under the names of the parameters.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Public {
+    pub(super) bound_issuer: String,
+    pub(super) default_role: String,
+    pub(super) jwks_ca_pem: String,
+    pub(super) jwks_url: String,
+    pub(super) jwt_supported_algs: Vec<String>,
+    pub(super) jwt_validation_pubkeys: Vec<String>,
+    pub(super) oidc_client_id: String,
+    pub(super) oidc_discovery_ca_pem: String,
+    pub(super) oidc_discovery_url: String,
+    oidc_response_mode: String,
+    oidc_response_types: Vec<String>,
+    /// Kept for clients that compare it. There are no namespaces.
+    namespace_in_state: bool,
+}
+
+impl Config {
+    /// The issuer's keys, prepared at the first use.
+    pub(super) fn keys(&self, context: &Context<'_>) -> Result<&Keys, String> {
+        self.keys.get_or_init(|| Keys::of(&context.worker.app, &self.public)).as_ref().map_err(String::clone)
+    }
+
+    fn given(params: &Params<'_>) -> Result<Self, Refusal> {
+        let list = |name| params.strings(name).map(Option::unwrap_or_default);
+        let public = Public {
+            bound_issuer: given(params, "bound_issuer")?,
+            default_role: given(params, "default_role")?.to_ascii_lowercase(),
+            jwks_ca_pem: given(params, "jwks_ca_pem")?,
+            jwks_url: given(params, "jwks_url")?,
+            jwt_supported_algs: list("jwt_supported_algs")?,
+            jwt_validation_pubkeys: list("jwt_validation_pubkeys")?,
+            oidc_client_id: given(params, "oidc_client_id")?,
+            oidc_discovery_ca_pem: given(params, "oidc_discovery_ca_pem")?,
+            oidc_discovery_url: given(params, "oidc_discovery_url")?,
+            oidc_response_mode: given(params, "oidc_response_mode")?,
+            oidc_response_types: list("oidc_response_types")?,
+            namespace_in_state: true,
+        };
+        if params.map("provider_config")?.is_some_and(|object| object.contains(':')) {
+            return Err(unsupported("provider_config", "have the provider put the groups into the ID token"));
+        }
+        if !list("override_allowed_server_names")?.is_empty() {
+            return Err(unsupported("override_allowed_server_names", "use a name from the issuer's certificate"));
+        }
+        let client_secret = credential(params, "oidc_client_secret")?;
+        public.check(!client_secret.expose().is_empty())?;
+        Ok(Self { public, client_secret, keys: OnceLock::new() })
+    }
+
+    /// Why the issuer's keys cannot be had at the moment.
+    async fn trouble(&self, context: &Context<'_>) -> Result<Option<String>, Refusal> {
+        let Keys::Published(published) = self.keys(context).map_err(Refusal::malformed)? else { return Ok(None) };
+        let what = if self.public.jwks_url.is_empty() { "oidc discovery" } else { "jwks" };
+        Ok(published.current().await.err().map(|why| format!("error checking {what} URL: {why}")))
+    }
+}
+
+impl Public {
+    fn check(&self, has_secret: bool) -> Result<(), Refusal> {
+        let unset =
+            [self.jwt_validation_pubkeys.is_empty(), self.jwks_url.is_empty(), self.oidc_discovery_url.is_empty()];
+        if unset.iter().filter(|unset| !**unset).count() != 1 {
+            return Err(Refusal::malformed(
+                "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or 'oidc_discovery_url' must be set",
+            ));
+        }
+        if self.oidc_client_id.is_empty() == has_secret {
+            return Err(Refusal::malformed("both 'oidc_client_id' and 'oidc_client_secret' must be set for OIDC"));
+        }
+        if has_secret && self.oidc_discovery_url.is_empty() {
+            return Err(Refusal::malformed("'oidc_discovery_url' must be set for OIDC"));
+        }
+        if self.oidc_discovery_url.contains(WELL_KNOWN) {
+            return Err(Refusal::malformed("'oidc_discovery_url' contains '.well-known' component"));
+        }
+        if let Some(name) = self.jwt_supported_algs.iter().find(|name| !is_algorithm(name)) {
+            return Err(Refusal::malformed(format!(
+                "invalid jwt_supported_algs: unsupported signing algorithm {}",
+                quote(name)
+            )));
+        }
+        if let Some(name) = self.oidc_response_types.iter().find(|name| *name != "code") {
+            return Err(unsupported(&format!("the response type {}", quote(name)), "use 'code'"));
+        }
+        match self.oidc_response_mode.as_str() {
+            "" | "query" => Ok(()),
+            other => Err(unsupported(&format!("the response mode {}", quote(other)), "use 'query'")),
+        }
+    }
+}
+
+pub(super) async fn read(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let config = entries::config::<Config>(context)?.ok_or(Refusal::Absent)?;
+    let trouble = config.trouble(context).await?;
+    let mut shown = json!(config.public);
+    shown["override_allowed_server_names"] = json!([]);
+    shown["provider_config"] = json!({});
+    shown["status"] = json!(if trouble.is_none() { "valid" } else { "invalid" });
+    let mut answer = Answer::data(&shown);
+    trouble.into_iter().for_each(|warning| answer.warn(warning));
+    Ok(answer)
+}
+
+pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let (params, mount) = (context.params, context.mount()?.id);
+    params.check(&FIELDS)?;
+    let mut config = Config::given(params)?;
+    let warnings = match config.trouble(context).await? {
+        Some(trouble) if params.bool("skip_jwks_validation")? != Some(true) => return Err(Refusal::malformed(trouble)),
+        trouble => Vec::from_iter(trouble),
+    };
+    let decide = |draft: &mut Draft<'_>| {
+        let before =
+            entries::get::<Config>(draft, mount, entries::CONFIG)?.is_none_or(|old| old.public.namespace_in_state);
+        config.public.namespace_in_state = params.bool("namespace_in_state")?.unwrap_or(before);
+        entries::put(draft, mount, entries::CONFIG, &config)
+    };
+    context
+        .write_answer(decide, |()| Ok(context.with_parameter_warnings(Answer::warned(warnings.clone()), &FIELDS)))
+        .await
+}
+
+pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (params, note) = given.params(&FIELDS)?;
+    let mut config = Config::given(&params)?;
+    config.public.namespace_in_state = params.bool("namespace_in_state")?.unwrap_or(true);
+    prepared(at, config, note)
+}

@@ -1,0 +1,111 @@
+//! Where the keys of a mount come from: its configuration, a JWK set, or OpenID Connect Discovery.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use url::Url;
+
+use super::config::{Config, Public};
+use crate::jose::published::Document;
+use crate::jose::published::Published;
+use crate::jose::Claims;
+use crate::jose::Jwt;
+use crate::jose::KeySet;
+use crate::remote::Remote;
+use crate::remote::Trust;
+use crate::text::quoted;
+use keyward_core::runtime::app::App;
+use keyward_core::pipeline::context::Context;
+
+/// Where an issuer describes itself.
+pub(super) const WELL_KNOWN: &str = "/.well-known/openid-configuration";
+
+pub(super) enum Keys {
+    Static(KeySet),
+    Published(Published<Issuer>),
+}
+
+/// What discovery says; nothing for a plain JWK set.
+#[derive(Default)]
+pub(super) struct Issuer {
+    /// The `iss` of its tokens.
+    name: String,
+    /// Present if the mount is an OIDC client.
+    pub(super) provider: Option<Provider>,
+}
+
+/// The endpoints of the browser flow.
+pub(super) struct Provider {
+    pub(super) authorization: Url,
+    pub(super) token: Remote,
+    pub(super) userinfo: Option<Remote>,
+}
+
+impl Keys {
+    pub(super) fn of(app: &App, config: &Public) -> Result<Self, String> {
+        if !config.jwks_url.is_empty() {
+            let (trust, url) = (Trust::new(app, &config.jwks_ca_pem), config.jwks_url.clone());
+            return Ok(Self::Published(Published::new(trust, move |trust| {
+                fetch(trust, url.clone(), Issuer::default())
+            })));
+        }
+        if !config.oidc_discovery_url.is_empty() {
+            let (trust, url) = (Trust::new(app, &config.oidc_discovery_ca_pem), config.oidc_discovery_url.clone());
+            let is_client = !config.oidc_client_id.is_empty();
+            return Ok(Self::Published(Published::new(trust, move |trust| discover(trust, url.clone(), is_client))));
+        }
+        let keys = KeySet::from_pem(&config.jwt_validation_pubkeys);
+        keys.map(Self::Static).map_err(|why| format!("error parsing public key: {why}"))
+    }
+}
+
+/// The claims of a token that the mount's issuer signed.
+pub(super) async fn verify(context: &Context<'_>, config: &Config, token: &str) -> Result<Claims, String> {
+    let (token, Public { bound_issuer, jwt_supported_algs: algorithms, .. }) = (Jwt::parse(token)?, &config.public);
+    if !algorithms.is_empty() && !algorithms.iter().any(|name| name == token.algorithm()) {
+        return Err(format!("the algorithm {} is not in jwt_supported_algs", token.algorithm()));
+    }
+    let claims = match config.keys(context)? {
+        Keys::Static(keys) => keys.verify(&token)?,
+        Keys::Published(published) => {
+            let (claims, document) = published.verify(&token).await?;
+            // Providers sign for all their tenants with the same keys.
+            if bound_issuer.is_empty() {
+                claims.check("iss", &document.issuer.name)?;
+            }
+            claims
+        }
+    };
+    claims.check("iss", bound_issuer)?;
+    Ok(claims)
+}
+
+async fn fetch(trust: Arc<Trust>, url: String, issuer: Issuer) -> Result<Document<Issuer>, String> {
+    Ok(Document { keys: KeySet::from_jwks(&trust.remote(&url)?.get("", None).await?)?, issuer })
+}
+
+async fn discover(trust: Arc<Trust>, url: String, is_client: bool) -> Result<Document<Issuer>, String> {
+    let url = url.trim().trim_end_matches('/');
+    let document = trust.remote(&format!("{url}{WELL_KNOWN}"))?.get("", None).await?;
+    let name = document["issuer"].as_str().unwrap_or_default().to_owned();
+    if name.trim_end_matches('/') != url {
+        return Err(format!("the discovery document names the issuer {}, not {}", quoted(&name), quoted(url)));
+    }
+    let endpoint = |name| endpoint(&document, name, url);
+    let provider = || {
+        let userinfo = document["userinfo_endpoint"].as_str().map(|_| trust.remote(endpoint("userinfo_endpoint")?));
+        Ok::<_, String>(Provider {
+            authorization: trust.check(endpoint("authorization_endpoint")?)?.0,
+            token: trust.remote(endpoint("token_endpoint")?)?,
+            userinfo: userinfo.transpose()?,
+        })
+    };
+    let issuer = Issuer { name, provider: is_client.then(provider).transpose()? };
+    fetch(trust, endpoint("jwks_uri")?.to_owned(), issuer).await
+}
+
+/// A URL of the discovery document. Only an issuer on this machine may name one without TLS.
+fn endpoint<'a>(document: &'a Value, name: &str, issuer: &str) -> Result<&'a str, String> {
+    let url = document[name].as_str().filter(|url| url.starts_with("https://") || issuer.starts_with("http://"));
+    url.ok_or_else(|| format!("the discovery document has no https URL in `{name}`"))
+}

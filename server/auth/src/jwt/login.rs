@@ -1,0 +1,145 @@
+//! `login`: a signed token becomes one of ours, if its claims are those that a role binds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_wire::fields::Field;
+use serde_json::Value;
+
+use super::config::Config;
+use super::issuer;
+use super::role::{Kind, Matching, Role, items};
+use crate::entries;
+use crate::jose::Claims;
+use crate::jose::Leeway;
+use crate::text::credential;
+use crate::text::given;
+use crate::text::glob;
+use crate::text::quoted;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::pipeline::login::Claim;
+use keyward_core::pipeline::login::Who;
+use keyward_core::pipeline::login::causes;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
+
+/// The answer to every wrong token and role.
+const WRONG: Refusal = Refusal::LoginFailed(
+    "error validating token: the token or the role is not accepted; the server's log has the cause",
+);
+/// Groups in a token. Each is looked up while other writes wait.
+const GROUPS_MAX: usize = 1000;
+
+pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
+    context.params.check(&[Field::text("jwt"), Field::text("role")])?;
+    let config = config(context)?;
+    let (name, token) = (role_name(context, &config)?, credential(context.params, "jwt")?);
+    if token.expose().is_empty() {
+        return Err(Refusal::malformed("missing token"));
+    }
+    let wrong = |cause: String| refuse(context, &name, &cause);
+    // The signature comes first: the work is the same whether or not the role exists.
+    let claims = issuer::verify(context, &config, token.expose()).await.map_err(wrong)?;
+    let role = role(context, &name)?;
+    if role.role_type != Kind::Jwt {
+        return Err(wrong("it is for the browser flow; set role_type=jwt".into()));
+    }
+    if role.audiences().is_empty()
+        && let Some(found) = claims.texts("aud").map_err(wrong)?.filter(|found| !found.is_empty())
+    {
+        return Err(wrong(format!("claim \"aud\" is {}, and the role has no bound_audiences", quoted(&found))));
+    }
+    admit(context, config, &name, role, &claims)
+}
+
+pub(super) fn config(context: &Context<'_>) -> Result<Arc<Parsed<Config>>, Refusal> {
+    entries::config(context)?.ok_or(Refusal::malformed("could not load configuration"))
+}
+
+/// The role that the request names, or else the default one.
+pub(super) fn role_name(context: &Context<'_>, config: &Config) -> Result<String, Refusal> {
+    let named = given(context.params, "role")?;
+    let name = if named.is_empty() { &config.public.default_role } else { &named };
+    if name.is_empty() { Err(Refusal::malformed("missing role")) } else { Ok(name.to_ascii_lowercase()) }
+}
+
+pub(super) fn role(context: &Context<'_>, name: &str) -> Result<Arc<Parsed<Role>>, Refusal> {
+    entries::find(context.worker, context.mount()?, name)?.ok_or_else(|| refuse(context, name, "it does not exist"))
+}
+
+pub(super) fn refuse(context: &Context<'_>, role: &str, cause: &str) -> Refusal {
+    causes::refuse(context, WRONG, &format!("role {}: {cause}", quoted(role)))
+}
+
+/// Judges verified claims by a role.
+pub(super) fn admit<'a>(
+    context: &Context<'_>,
+    config: Arc<Parsed<Config>>,
+    name: &str,
+    role: Arc<Parsed<Role>>,
+    claims: &Claims,
+) -> Result<Claim<'a>, Refusal> {
+    let judged = check_bounds(context, &role, claims).and_then(|()| caller(name, &role, claims));
+    let (alias, asserted) = judged.map_err(|cause| refuse(context, name, &cause))?;
+    entries::check_source(context, name, &role.token)?;
+    let who = Who {
+        display_name: format!("{}-{alias}", context.mount()?.display_name()),
+        alias,
+        metadata: asserted.metadata.clone(),
+        settings: role.token.clone(),
+        asserted: Some(asserted),
+        metadata_on_alias: false,
+    };
+    Ok(Claim::new(move |draft| {
+        config.confirm(draft)?;
+        role.confirm(draft)?;
+        Ok(who.clone())
+    }))
+}
+
+fn check_bounds(context: &Context<'_>, role: &Role, claims: &Claims) -> Result<(), String> {
+    let leeway = Leeway {
+        clock_skew: role.clock_skew_leeway,
+        expiration: role.expiration_leeway,
+        not_before: role.not_before_leeway,
+    };
+    claims.check_times(context.worker.app.barrier.now(), leeway)?;
+    claims.check("sub", &role.bound_subject)?;
+    if !role.audiences().is_empty() {
+        claims.check_audience(role.audiences())?;
+    }
+    let matches = |bound: &Value, found: &Value| match (role.bound_claims_type, bound, found) {
+        (Matching::Glob, Value::String(pattern), Value::String(text)) => glob(pattern, text),
+        _ => bound == found && !found.is_null(),
+    };
+    for (name, bound) in role.bound_claims.iter().flatten() {
+        let found = claims.get(name).ok_or_else(|| format!("claim {} is missing", quoted(name)))?;
+        // As in OpenBao, a number inside a list never matches.
+        let mut values = items(found).iter().filter(|value| !(found.is_array() && value.is_number()));
+        if !values.any(|value| items(bound).iter().any(|bound| matches(bound, value))) {
+            return Err(format!("claim {} is {}, expected {}", quoted(name), quoted(found), quoted(bound)));
+        }
+    }
+    Ok(())
+}
+
+/// The caller's alias, metadata and groups.
+fn caller(name: &str, role: &Role, claims: &Claims) -> Result<(String, Asserted), String> {
+    let user = if role.user_claim_json_pointer { claims.get(&role.user_claim) } else { claims.named(&role.user_claim) };
+    let alias = user.and_then(Value::as_str).filter(|alias| !alias.is_empty()).ok_or_else(|| {
+        format!("the user claim {} is {}, expected a string that is not empty", quoted(&role.user_claim), quoted(&user))
+    })?;
+    let mut metadata = BTreeMap::from([("role".to_owned(), name.to_owned())]);
+    for (claim, key) in role.claim_mappings.iter().flatten() {
+        metadata.extend(claims.text(claim)?.map(|value| (key.clone(), value.to_owned())));
+    }
+    let groups = match role.groups_claim.as_str() {
+        "" => Vec::new(),
+        claim => claims.texts(claim)?.ok_or_else(|| format!("the groups claim {} is missing", quoted(claim)))?,
+    };
+    if groups.len() > GROUPS_MAX {
+        return Err(format!("the token names more than {GROUPS_MAX} groups"));
+    }
+    Ok((alias.to_owned(), Asserted { metadata, groups: groups.into_iter().map(str::to_owned).collect() }))
+}

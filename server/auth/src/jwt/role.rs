@@ -1,0 +1,206 @@
+//! `role/<name>`: which tokens of the issuer may log in, and what they get.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::gotext::quote;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::entries;
+use crate::entries::Entry;
+use crate::entries::TokenRole;
+use crate::text::given;
+use crate::text::set;
+use crate::text::unsupported;
+use keyward_core::pipeline::login::Settings;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
+
+const FIELDS: [Field; 21] = [
+    Field::texts("allowed_redirect_uris"),
+    Field::texts("bound_audiences"),
+    Field::map("bound_claims"),
+    Field::text("bound_claims_type"),
+    Field::text("bound_subject"),
+    Field::text("callback_mode"),
+    Field::pairs("claim_mappings"),
+    Field::signed_duration("clock_skew_leeway"),
+    Field::signed_duration("expiration_leeway"),
+    Field::text("groups_claim"),
+    Field::duration("max_age"),
+    Field::signed_duration("not_before_leeway"),
+    Field::texts("oauth2_metadata"),
+    Field::bool("oidc_disable_confirmation"),
+    Field::texts("oidc_scopes"),
+    Field::int("poll_interval"),
+    Field::text("role_type"),
+    Field::bool("token_policies_template_claims"),
+    Field::text("user_claim"),
+    Field::bool("user_claim_json_pointer"),
+    Field::bool("verbose_oidc_logging"),
+];
+
+/// A role, under the names of its parameters. Lists that were never set are shown as null.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Role {
+    pub(super) role_type: Kind,
+    pub(super) bound_audiences: Option<Vec<String>>,
+    pub(super) bound_subject: String,
+    pub(super) bound_claims: Option<BTreeMap<String, Value>>,
+    pub(super) bound_claims_type: Matching,
+    pub(super) user_claim: String,
+    pub(super) user_claim_json_pointer: bool,
+    pub(super) groups_claim: String,
+    pub(super) claim_mappings: Option<BTreeMap<String, String>>,
+    pub(super) clock_skew_leeway: i64,
+    pub(super) expiration_leeway: i64,
+    pub(super) not_before_leeway: i64,
+    pub(super) allowed_redirect_uris: Option<Vec<String>>,
+    pub(super) oidc_scopes: Option<Vec<String>>,
+    pub(super) max_age: i64,
+    /// Kept for clients that compare it. Tokens are never logged.
+    verbose_oidc_logging: bool,
+    pub(super) token: Settings,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    /// For the browser flow only.
+    #[default]
+    Oidc,
+    Jwt,
+}
+
+/// How bound claims are compared.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Matching {
+    #[default]
+    String,
+    Glob,
+}
+
+impl TokenRole for Role {
+    fn token(&self) -> &Settings {
+        &self.token
+    }
+}
+
+impl Entry for Role {
+    const FOLDER: &'static str = "role";
+
+    fn fields() -> Vec<Field> {
+        entries::role_fields(&FIELDS)
+    }
+
+    /// `role_type` and `bound_claims_type` return to their defaults if they are not given, as in OpenBao.
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
+        self.role_type = match given(params, "role_type")?.as_str() {
+            "" | "oidc" => Kind::Oidc,
+            "jwt" => Kind::Jwt,
+            other => return Err(Refusal::malformed(format!("invalid 'role_type': {other}"))),
+        };
+        let mut warnings = entries::update_token(params, mount, &mut self.token)?;
+        self.bound_claims_type = match given(params, "bound_claims_type")?.as_str() {
+            "" | "string" => Matching::String,
+            "glob" => Matching::Glob,
+            other => return Err(Refusal::malformed(format!("invalid 'bound_claims_type': {other}"))),
+        };
+        if let Some(object) = params.map("bound_claims")? {
+            self.bound_claims =
+                serde_json::from_str(&object).map_err(|_| Refusal::malformed("invalid 'bound_claims'"))?;
+        }
+        set(&mut self.bound_audiences, params.strings("bound_audiences")?);
+        set(&mut self.bound_subject, params.string("bound_subject")?);
+        set(&mut self.user_claim, params.string("user_claim")?);
+        set(&mut self.user_claim_json_pointer, params.bool("user_claim_json_pointer")?);
+        set(&mut self.groups_claim, params.string("groups_claim")?);
+        set(&mut self.claim_mappings, params.pairs("claim_mappings")?);
+        set(&mut self.clock_skew_leeway, params.signed_duration("clock_skew_leeway")?);
+        set(&mut self.expiration_leeway, params.signed_duration("expiration_leeway")?);
+        set(&mut self.not_before_leeway, params.signed_duration("not_before_leeway")?);
+        set(&mut self.allowed_redirect_uris, params.strings("allowed_redirect_uris")?);
+        set(&mut self.oidc_scopes, params.strings("oidc_scopes")?);
+        set(&mut self.max_age, params.duration("max_age")?);
+        set(&mut self.verbose_oidc_logging, params.bool("verbose_oidc_logging")?);
+        refuse_unsupported(params)?;
+        self.check().map_err(Refusal::malformed)?;
+        if self.verbose_oidc_logging {
+            warnings.push("verbose_oidc_logging has no effect: the log names the cause of each refusal".into());
+        }
+        Ok(warnings)
+    }
+
+    fn shown(&self) -> Value {
+        let constant = json!({
+            "callback_mode": "client",
+            "oauth2_metadata": null,
+            "oidc_disable_confirmation": false,
+            "token_policies_template_claims": false,
+        });
+        entries::role_shown(self, constant)
+    }
+}
+
+impl Role {
+    pub(super) fn audiences(&self) -> &[String] {
+        self.bound_audiences.as_deref().unwrap_or_default()
+    }
+
+    fn check(&self) -> Result<(), String> {
+        for value in self.bound_claims.iter().flatten().flat_map(|(_, bound)| items(bound)) {
+            if self.bound_claims_type == Matching::Glob && !value.is_string() {
+                return Err(format!("claim is not a string: {value}"));
+            }
+            if value.is_object() || value.is_array() {
+                return Err("a bound claim is a string, a number, a boolean or a list of them; name a nested claim by a JSON pointer, like /job/env".into());
+            }
+        }
+        let mut targets = BTreeSet::new();
+        for (_, target) in self.claim_mappings.iter().flatten() {
+            if target == "role" {
+                return Err("metadata key \"role\" is reserved and may not be a mapping destination".into());
+            }
+            if !targets.insert(target) {
+                return Err(format!("multiple keys are mapped to metadata key {}", quote(target)));
+            }
+        }
+        if self.user_claim.is_empty() {
+            return Err("a user claim must be defined on the role".into());
+        }
+        let is_unbound = self.audiences().is_empty()
+            && self.bound_subject.is_empty()
+            && self.bound_claims.as_ref().is_none_or(BTreeMap::is_empty)
+            && self.token.bound_cidrs.is_empty();
+        match self.role_type {
+            Kind::Oidc if self.allowed_redirect_uris.as_ref().is_none_or(Vec::is_empty) => {
+                Err("'allowed_redirect_uris' must be set if 'role_type' is 'oidc' or unspecified.".into())
+            }
+            Kind::Jwt if is_unbound => {
+                Err("must have at least one bound constraint when creating/updating a role".into())
+            }
+            Kind::Oidc | Kind::Jwt => Ok(()),
+        }
+    }
+}
+
+/// The items of a list, or a single value as a list of one.
+pub(super) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn refuse_unsupported(params: &Params<'_>) -> Result<(), Refusal> {
+    if params.strings("oauth2_metadata")?.is_some_and(|names| !names.is_empty()) {
+        return Err(unsupported("oauth2_metadata", "the provider's tokens are not kept"));
+    }
+    if params.bool("token_policies_template_claims")? == Some(true) {
+        return Err(unsupported("token_policies_template_claims", "use claim_mappings and a templated policy"));
+    }
+    match given(params, "callback_mode")?.as_str() {
+        "" | "client" => Ok(()),
+        "direct" | "device" => Err(unsupported("this callback_mode", "use 'client'")),
+        other => Err(Refusal::malformed(format!("invalid 'callback_mode': {other}"))),
+    }
+}

@@ -1,0 +1,78 @@
+//! The `state` of a browser log-in. No node stores it: it carries its facts under a MAC, and the nonce and the PKCE verifier are
+//! derived from it. A log-in thus survives a change of leader, and callers without a token can fill no table.
+//!
+//! The provider accepts each authorization code once, and only with the verifier of the state that it was issued for.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_model::{Id, Secret};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use subtle::ConstantTimeEq as _;
+
+use super::config::Public;
+use crate::text::given;
+use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+
+/// Seconds that a person has to log in at the provider.
+const LIFE_S: i64 = 600;
+
+/// A log-in that has begun.
+pub(super) struct State {
+    pub(super) facts: Facts,
+    /// As it travels through the browser.
+    pub(super) text: String,
+    pub(super) nonce: String,
+    pub(super) verifier: Secret<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Facts {
+    random: Id,
+    pub(super) begun_s: i64,
+    pub(super) role: String,
+    pub(super) redirect_uri: String,
+    /// Whether the MAC covers a `client_nonce`, which never passes through the browser.
+    has_client_nonce: bool,
+}
+
+impl State {
+    pub(super) fn begin(
+        context: &Context<'_>,
+        config: &Public,
+        role: String,
+        redirect_uri: String,
+    ) -> Result<Self, Refusal> {
+        let barrier = &context.worker.app.barrier;
+        let (random, begun_s) = (Id::random(barrier.entropy()), barrier.now().seconds());
+        let has_client_nonce = !given(context.params, "client_nonce")?.is_empty();
+        Self::of(context, config, Facts { random, begun_s, role, redirect_uri, has_client_nonce })
+    }
+
+    /// The state in the request; `None` if it has expired, or is not of this mount, provider and client.
+    pub(super) fn resume(context: &Context<'_>, config: &Public) -> Result<Option<Self>, Refusal> {
+        let text = given(context.params, "state")?;
+        let bytes = text.split_once('.').and_then(|(facts, _)| URL_SAFE_NO_PAD.decode(facts).ok());
+        let Some(facts) = bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()) else { return Ok(None) };
+        let state = Self::of(context, config, facts)?;
+        let is_ours = bool::from(state.text.as_bytes().ct_eq(text.as_bytes()));
+        Ok((is_ours && context.worker.app.barrier.now().seconds() < state.facts.begun_s + LIFE_S).then_some(state))
+    }
+
+    fn of(context: &Context<'_>, config: &Public, facts: Facts) -> Result<Self, Refusal> {
+        let bytes = postcard::to_stdvec(&facts).map_err(|error| Refusal::internal(error.to_string()))?;
+        let (encoded, keys, mount) = (URL_SAFE_NO_PAD.encode(bytes), context.keys()?, context.mount()?.id.to_uuid());
+        let client_nonce = facts.has_client_nonce.then_some(given(context.params, "client_nonce")?);
+        let covered = json!([mount, config.oidc_discovery_url, config.oidc_client_id, client_nonce, encoded]);
+        // The keyed hash of tokens is an HMAC. No token begins with a NUL, since no header can carry one.
+        let mac = |purpose: &str| URL_SAFE_NO_PAD.encode(token::key_of(&keys, &format!("\0oidc {purpose} {covered}")));
+        Ok(Self {
+            facts,
+            text: format!("{encoded}.{}", mac("state")),
+            nonce: mac("nonce"),
+            verifier: Secret::new(mac("verifier")),
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! What is asked of the API server: a TokenReview, its keys, the labels of a namespace.
+
+use std::sync::Arc;
+
+use keyward_model::{Secret, SecretBytes};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+
+use super::config::Config;
+use super::pod;
+use crate::jose::KeySet;
+use crate::jose::published::Document;
+use crate::jose::published::Published;
+use crate::remote::Remote;
+use crate::remote::Trust;
+use crate::remote::bearer;
+use crate::text::pem;
+use crate::text::quoted;
+use keyward_core::runtime::app::App;
+
+/// A cluster, as a mount reaches it.
+pub(super) struct Cluster {
+    /// The configured keys, if there are any.
+    pub(super) keys: Option<KeySet>,
+    /// The keys that the API server publishes, with its name as an issuer.
+    pub(super) published: Published<String>,
+    reviews: Remote,
+    namespaces: Remote,
+    reviewer: Arc<Reviewer>,
+}
+
+/// The token that Keyward shows to the API server.
+enum Reviewer {
+    Configured(Secret<String>),
+    /// That of Keyward's own pod.
+    Pod,
+    /// None: each caller's token reviews itself.
+    Caller,
+}
+
+impl Reviewer {
+    fn authorization(&self) -> Result<Option<Secret<String>>, String> {
+        Ok(match self {
+            Self::Configured(token) => Some(bearer(token.expose())),
+            Self::Pod => Some(bearer(pod::token()?.expose())),
+            Self::Caller => None,
+        })
+    }
+}
+
+impl Cluster {
+    pub(super) fn of(app: &App, config: &Config) -> Result<Self, String> {
+        let (public, url, authority) = (&config.public, config.public.url(), config.public.authority()?);
+        let trust = Trust::new(app, &authority);
+        // Whoever may write the configuration must not get the pod's token by naming a server or an authority of their own.
+        let is_own = !public.disable_local_ca_jwt
+            && pod::is_own_api_server(&trust.check(&url)?.0)
+            && pod::authority().is_ok_and(|own| pem(&own) == pem(&authority));
+        let reviewer = Arc::new(match config.reviewer.expose().as_str() {
+            "" if is_own => Reviewer::Pod,
+            "" => Reviewer::Caller,
+            token => Reviewer::Configured(Secret::new(token.to_owned())),
+        });
+        Ok(Self {
+            keys: (!public.pem_keys.is_empty()).then(|| KeySet::from_pem(&public.pem_keys)).transpose()?,
+            reviews: trust.remote(&format!("{url}/apis/authentication.k8s.io/v1/tokenreviews"))?,
+            namespaces: trust.remote(&format!("{url}/api/v1/namespaces/"))?,
+            reviewer: Arc::clone(&reviewer),
+            published: Published::new(trust, move |trust| discover(trust, url.clone(), Arc::clone(&reviewer))),
+        })
+    }
+
+    /// The user that the API server knows `token` as, for one of these audiences; with none, for its own.
+    pub(super) async fn review(&self, token: &str, audiences: &[String]) -> Result<Value, String> {
+        let spec = json!({ "token": token, "audiences": audiences });
+        let body = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec });
+        let body = ("application/json", SecretBytes::new(body.to_string().into_bytes()));
+        let authorization = self.reviewer.authorization()?.unwrap_or_else(|| bearer(token));
+        let reply = self.reviews.send("", Some(&authorization), Some(body)).await?;
+        if matches!(reply.status.as_u16(), 401 | 403) {
+            let whose = match *self.reviewer {
+                Reviewer::Configured(_) => "token_reviewer_jwt",
+                Reviewer::Pod => "the token of Keyward's pod",
+                Reviewer::Caller => "without token_reviewer_jwt, the caller's token",
+            };
+            return Err(format!(
+                "the API server answers {} to the TokenReview: {whose} must be valid there and have the cluster role \
+                 system:auth-delegator",
+                reply.status
+            ));
+        }
+        let status = &self.reviews.object(reply)?["status"];
+        let error = status["error"].as_str().unwrap_or_default();
+        if status["authenticated"] != true || !error.is_empty() {
+            return Err(format!("the API server does not accept the token: {}", quoted(error)));
+        }
+        let mut confirmed = status["audiences"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        if !audiences.is_empty() && !confirmed.any(|audience| audiences.iter().any(|asked| asked == audience)) {
+            return Err(format!("the API server confirms none of the audiences {}", quoted(audiences)));
+        }
+        Ok(status["user"].clone())
+    }
+
+    /// The labels of a namespace.
+    pub(super) async fn labels(&self, namespace: &str) -> Result<Value, String> {
+        let authorization = self.reviewer.authorization()?.ok_or("a namespace selector needs token_reviewer_jwt")?;
+        let name = utf8_percent_encode(namespace, NON_ALPHANUMERIC).to_string();
+        Ok(self.namespaces.get(&name, Some(&authorization)).await?["metadata"]["labels"].clone())
+    }
+}
+
+/// The keys come from the API server itself, wherever its `jwks_uri` points: the reviewer's token goes to no other address.
+async fn discover(trust: Arc<Trust>, url: String, reviewer: Arc<Reviewer>) -> Result<Document<String>, String> {
+    let authorization = reviewer.authorization()?;
+    let get = async |path: &str| trust.remote(&format!("{url}{path}"))?.get("", authorization.as_ref()).await;
+    let document = get("/.well-known/openid-configuration").await?;
+    let issuer = document["issuer"].as_str().filter(|name| !name.is_empty()).ok_or("the API server names no issuer")?;
+    Ok(Document { keys: KeySet::from_jwks(&get("/openid/v1/jwks").await?)?, issuer: issuer.to_owned() })
+}

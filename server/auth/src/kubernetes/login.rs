@@ -1,0 +1,156 @@
+//! `login`: the token of a service account becomes one of ours.
+
+use std::collections::BTreeMap;
+
+use keyward_wire::fields::Field;
+
+use super::api::Cluster;
+use super::config::{Config, Public};
+use super::role::{AliasSource, Role};
+use crate::entries;
+use crate::entries::DENIED;
+use crate::jose::Claims;
+use crate::jose::Jwt;
+use crate::jose::Leeway;
+use crate::text::credential;
+use crate::text::given;
+use crate::text::glob;
+use crate::text::quoted;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::Claim;
+use keyward_core::pipeline::login::Who;
+use keyward_core::pipeline::login::causes;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
+
+/// Audiences that a TokenReview asks about.
+const AUDIENCES_MAX: usize = 32;
+
+/// The service account that a token names.
+struct Account {
+    namespace: String,
+    name: String,
+    uid: String,
+    /// The Secret that holds a legacy token; empty for a projected one.
+    secret: String,
+}
+
+pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
+    let (params, mount) = (context.params, context.mount()?);
+    params.check(&[Field::text("jwt"), Field::text("role")])?;
+    let (name, token) = (given(params, "role")?.to_ascii_lowercase(), credential(params, "jwt")?);
+    if name.is_empty() || token.expose().is_empty() {
+        return Err(Refusal::malformed(if name.is_empty() { "missing role" } else { "missing jwt" }));
+    }
+    let refuse = |answer, cause: &str| causes::refuse(context, answer, &format!("role {}: {cause}", quoted(&name)));
+    let role = entries::find::<Role>(context.worker, mount, &name)?.ok_or_else(|| {
+        refuse(Refusal::malformed(format!("invalid role name {}", quoted(&name))), "it does not exist")
+    })?;
+    entries::check_source(context, &name, &role.token)?;
+    let config =
+        entries::config::<Config>(context)?.ok_or(Refusal::Unnamed("could not load backend configuration".into()))?;
+    let account = judge(context, &config, &role, token.expose()).await.map_err(|cause| refuse(DENIED, &cause))?;
+    let alias = match role.alias_name_source {
+        AliasSource::Uid => account.uid.clone(),
+        AliasSource::Name => format!("{}/{}", account.namespace, account.name),
+    };
+    let display_name = format!("{}-{}-{}", mount.display_name(), account.namespace, account.name);
+    let mut metadata = BTreeMap::from([
+        ("service_account_name".to_owned(), account.name),
+        ("service_account_namespace".to_owned(), account.namespace),
+        ("service_account_secret_name".to_owned(), account.secret),
+        ("service_account_uid".to_owned(), account.uid),
+    ]);
+    let asserted = Some(Asserted { metadata: metadata.clone(), groups: Vec::new() });
+    metadata.insert("role".to_owned(), name);
+    let who = Who { alias, display_name, metadata, settings: role.token.clone(), asserted, metadata_on_alias: false };
+    Ok(Claim::new(move |draft| {
+        config.confirm(draft)?;
+        role.confirm(draft)?;
+        Ok(who.clone())
+    }))
+}
+
+/// What can be refused here is refused before the API server is asked.
+async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str) -> Result<Account, String> {
+    let (cluster, is_local) = (config.cluster(context)?, config.public.local_validation);
+    let claims = claims(cluster, &config.public, &Jwt::parse(token)?).await?;
+    if claims.time("exp")?.is_some() {
+        // A token with `exp` alone is valid until then.
+        claims.check_times(context.worker.app.barrier.now(), Leeway { not_before: i64::MAX, ..Leeway::default() })?;
+    } else if is_local {
+        return Err(
+            "the token never expires, and local validation cannot see a revocation; use a projected token".into()
+        );
+    }
+    if !role.audience.is_empty() {
+        claims.check_audience(std::slice::from_ref(&role.audience))?;
+    }
+    let account = Account::of(&claims)?;
+    let Account { namespace, name, uid, .. } = &account;
+    if !role.names.iter().any(|pattern| glob(pattern, name)) {
+        return Err(format!("the service account {} is not in bound_service_account_names", quoted(name)));
+    }
+    let unlisted = || format!("the namespace {} is not in bound_service_account_namespaces", quoted(namespace));
+    let is_listed = role.namespaces.iter().any(|pattern| glob(pattern, namespace));
+    let wanted_labels = if is_listed { None } else { Some(role.labels().ok_or_else(unlisted)?) };
+    if !is_local {
+        let audiences = match role.audience.as_str() {
+            "" => claims.texts("aud")?.unwrap_or_default(),
+            audience => vec![audience],
+        };
+        if audiences.len() > AUDIENCES_MAX {
+            return Err(format!("the token names more than {AUDIENCES_MAX} audiences"));
+        }
+        let audiences: Vec<String> = audiences.into_iter().map(str::to_owned).collect();
+        // Anybody can send these claims, and parsed they can take a hundred times their size: they must not wait in memory.
+        drop(claims);
+        let user = cluster.review(token, &audiences).await?;
+        if user["username"] != format!("system:serviceaccount:{namespace}:{name}") || user["uid"] != *uid {
+            return Err(format!("the API server knows the token as another user: {}", quoted(&user["username"])));
+        }
+    }
+    if let Some(wanted) = wanted_labels {
+        let labels = cluster.labels(namespace).await?;
+        if let Some([label, value]) = wanted.iter().find(|[label, value]| labels[label] != *value) {
+            return Err(format!("{}, and lacks the label {label}={value}", unlisted()));
+        }
+    }
+    Ok(account)
+}
+
+/// The claims, verified unless a TokenReview follows.
+async fn claims(cluster: &Cluster, config: &Public, token: &Jwt<'_>) -> Result<Claims, String> {
+    let claims = match &cluster.keys {
+        Some(keys) => keys.verify(token)?,
+        None if config.local_validation => {
+            let (claims, document) = cluster.published.verify(token).await?;
+            if config.issuer.is_empty() {
+                claims.check("iss", &document.issuer)?;
+            }
+            claims
+        }
+        None => token.unverified_claims()?,
+    };
+    if config.local_validation || !config.disable_iss_validation {
+        claims.check("iss", &config.issuer)?;
+    }
+    Ok(claims)
+}
+
+impl Account {
+    fn of(claims: &Claims) -> Result<Self, String> {
+        let text = |projected: &str, legacy: &str| {
+            let found = claims.text(projected)?.or(claims.text(legacy)?).filter(|text| !text.is_empty());
+            found
+                .map(str::to_owned)
+                .ok_or_else(|| format!("the token is not of a service account: it lacks {projected}"))
+        };
+        Ok(Self {
+            namespace: text("/kubernetes.io/namespace", "kubernetes.io/serviceaccount/namespace")?,
+            name: text("/kubernetes.io/serviceaccount/name", "kubernetes.io/serviceaccount/service-account.name")?,
+            uid: text("/kubernetes.io/serviceaccount/uid", "kubernetes.io/serviceaccount/service-account.uid")?,
+            secret: claims.text("kubernetes.io/serviceaccount/secret.name")?.unwrap_or_default().to_owned(),
+        })
+    }
+}

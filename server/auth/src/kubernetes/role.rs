@@ -1,0 +1,126 @@
+//! `role/<name>`: which service accounts may log in, and what they get.
+
+use keyward_wire::fields::{Field, Params};
+use saphyr_parser::{Event, Parser};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::entries;
+use crate::entries::Entry;
+use crate::entries::TokenRole;
+use crate::text::set;
+use keyward_core::pipeline::login::Settings;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
+
+const NAMES: &str = "bound_service_account_names";
+const NAMESPACES: &str = "bound_service_account_namespaces";
+const SELECTOR: &str = "bound_service_account_namespace_selector";
+/// Bytes of a namespace selector.
+const SELECTOR_BYTES_MAX: usize = 4096;
+
+/// A role, stored under the names of its parameters.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Role {
+    #[serde(rename = "bound_service_account_names")]
+    pub(super) names: Vec<String>,
+    #[serde(rename = "bound_service_account_namespaces")]
+    pub(super) namespaces: Vec<String>,
+    #[serde(rename = "bound_service_account_namespace_selector")]
+    selector: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) audience: String,
+    pub(super) alias_name_source: AliasSource,
+    pub(super) token: Settings,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) enum AliasSource {
+    #[default]
+    #[serde(rename = "serviceaccount_uid")]
+    Uid,
+    #[serde(rename = "serviceaccount_name")]
+    Name,
+}
+
+impl TokenRole for Role {
+    fn token(&self) -> &Settings {
+        &self.token
+    }
+}
+
+impl Entry for Role {
+    const FOLDER: &'static str = "role";
+
+    fn fields() -> Vec<Field> {
+        entries::role_fields(&[
+            Field::text("alias_name_source"),
+            Field::text("audience"),
+            Field::texts(NAMES),
+            Field::texts(NAMESPACES),
+            Field::text(SELECTOR),
+        ])
+    }
+
+    fn update(&mut self, params: &Params<'_>, mount: &Mount, _: &str) -> Result<Vec<String>, Refusal> {
+        let warnings = entries::update_token(params, mount, &mut self.token)?;
+        set(&mut self.names, params.strings(NAMES)?);
+        set(&mut self.namespaces, params.strings(NAMESPACES)?);
+        set(&mut self.selector, params.string(SELECTOR)?);
+        set(&mut self.audience, params.string("audience")?);
+        self.check().map_err(Refusal::malformed)?;
+        self.alias_name_source = match params.string("alias_name_source")?.as_deref() {
+            None | Some("") => self.alias_name_source,
+            Some("serviceaccount_uid") => AliasSource::Uid,
+            Some("serviceaccount_name") => AliasSource::Name,
+            Some(_) => {
+                return Err(Refusal::malformed(
+                    "invalid alias_name_source, must be one of: serviceaccount_uid, serviceaccount_name",
+                ));
+            }
+        };
+        Ok(warnings)
+    }
+
+    fn shown(&self) -> Value {
+        entries::role_shown(self, Value::Null)
+    }
+}
+
+impl Role {
+    /// The labels that the selector, in JSON or YAML, asks of a namespace. `None` unless it is `matchLabels` with at least one.
+    pub(super) fn labels(&self) -> Option<Vec<[String; 2]>> {
+        // Each scalar with the depth of its mapping.
+        let (mut depth, mut scalars) = (0, Vec::new());
+        for event in Parser::new_from_str(self.selector.trim_start_matches('\u{feff}')) {
+            match event.ok()?.0 {
+                Event::MappingStart(..) if depth < 2 => depth += 1,
+                Event::MappingEnd => depth -= 1,
+                Event::Scalar(text, ..) => scalars.push((depth, text.into_owned())),
+                Event::MappingStart(..) | Event::SequenceStart(..) | Event::Alias(..) => return None,
+                _ => {}
+            }
+        }
+        let [(1, first), labels @ ..] = scalars.as_slice() else { return None };
+        let is_plain = first == "matchLabels" && !labels.is_empty() && labels.iter().all(|(depth, _)| *depth == 2);
+        is_plain.then(|| labels.as_chunks::<2>().0.iter().map(|pair| pair.clone().map(|(_, text)| text)).collect())
+    }
+
+    fn check(&self) -> Result<(), String> {
+        if self.names.is_empty() {
+            return Err(format!("\"{NAMES}\" can not be empty"));
+        }
+        if self.namespaces.is_empty() && self.selector.is_empty() {
+            return Err(format!("\"{NAMESPACES}\" can not be empty if \"{SELECTOR}\" is not set"));
+        }
+        if [&self.names, &self.namespaces].iter().any(|list| list.len() > 1 && list.iter().any(|name| name == "*")) {
+            return Err("can not mix \"*\" with values".into());
+        }
+        if !self.selector.is_empty() && (self.selector.len() > SELECTOR_BYTES_MAX || self.labels().is_none()) {
+            return Err(format!(
+                "invalid \"{SELECTOR}\" configured: give matchLabels only, in {SELECTOR_BYTES_MAX} bytes at most"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,196 @@
+//! `sys/leases`: the leases of tokens, by the path that issued them.
+//!
+//! A token's lease has no row of its own. Its id is the token's path and row key, so a log-in pays nothing for it; a listing and
+//! the revocation of a prefix read all tokens instead, a page at a time.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keyward_model::event::EventKind;
+use keyward_model::{Table, Timestamp};
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+
+use crate::token::tidy;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::pipeline::listing;
+use keyward_core::tables::mounts::MountTable;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Session;
+use keyward_core::identity::token::Token;
+
+/// Tokens that are read before other requests get a turn, and most that one command revokes.
+const PAGE_ROWS: usize = 128;
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.leases.lookup", at: "leases/lookup", act: Act::Now(lookup), ..ASK },
+    Endpoint {
+        name: "sys.leases.list",
+        at: "leases/lookup/**",
+        verbs: &[Operation::List],
+        act: Act::Later(|context, prefix| Box::pin(list(context, prefix))),
+        ..ASK
+    },
+    Endpoint { name: "sys.leases.renew", at: "leases/renew", act: Act::Now(renew), ..ASK },
+    Endpoint { name: "sys.leases.renew.id", at: "leases/renew/**", act: Act::Now(renew), ..ASK },
+    Endpoint { name: "sys.leases.revoke", at: "leases/revoke", ..REVOKE },
+    Endpoint { name: "sys.leases.revoke.id", at: "leases/revoke/**", ..REVOKE },
+    Endpoint { name: "sys.leases.revoke-prefix", at: "leases/revoke-prefix/**", ..REVOKE_PREFIX },
+    Endpoint { name: "sys.leases.revoke-force", at: "leases/revoke-force/**", ..REVOKE_PREFIX },
+    // Vault's older path, which node-vault uses.
+    Endpoint { name: "sys.revoke-prefix", at: "revoke-prefix/**", ..REVOKE_PREFIX },
+    Endpoint {
+        name: "sys.leases.tidy",
+        at: "leases/tidy",
+        act: Act::Later(|context, _| Box::pin(tidy(context))),
+        ..keyward_core::pipeline::endpoint::SYS_WRITE
+    },
+    Endpoint {
+        name: "sys.leases.count",
+        at: "leases/count",
+        act: Act::Now(|context, _| irrevocable(context, &json!({ "counts": {}, "lease_count": 0 }))),
+        ..keyward_core::pipeline::endpoint::SYS_READ
+    },
+    Endpoint {
+        name: "sys.leases",
+        at: "leases",
+        act: Act::Now(|context, _| irrevocable(context, &json!({ "lease_count": 0, "leases": [] }))),
+        ..keyward_core::pipeline::endpoint::SYS_READ
+    },
+];
+
+const ASK: Endpoint = Endpoint { told: Told::system("lease"), ..keyward_core::pipeline::endpoint::SYS_QUERY };
+const REVOKE: Endpoint = Endpoint {
+    told: Told { object: Some("lease"), ..Told::new(EventKind::TokenRevoked, "revoke", "token") },
+    act: Act::Later(|context, id| Box::pin(revoke(context, id))),
+    ..Endpoint::WRITE
+};
+const REVOKE_PREFIX: Endpoint =
+    Endpoint { act: Act::Later(|context, prefix| Box::pin(revoke_prefix(context, prefix))), ..REVOKE };
+
+struct Lease {
+    id: String,
+    token: [u8; 32],
+}
+
+/// `None` for root tokens of init and of a root generation, which have no lease.
+///
+/// A prefix must find every token of a user or a method, so the id has the method's present path and the user's canonical name.
+fn lease_id(mounts: &MountTable, key: &[u8; 32], token: &Token) -> Option<String> {
+    token.issued?;
+    let mut path = token.path.trim_end_matches('/').to_owned();
+    if let Some(login) = &token.login
+        && let Some(mount) = mounts.iter().find(|mount| mount.id == login.mount)
+    {
+        let rest = match path.rsplit_once("/login/") {
+            Some((_, name)) if name.eq_ignore_ascii_case(&login.alias) => format!("login/{}", login.alias),
+            _ => path.strip_prefix(&mount.path).unwrap_or("login").to_owned(),
+        };
+        path = format!("{}{rest}", mount.path);
+    }
+    Some(format!("{path}/h{}", hex::encode(key)))
+}
+
+/// The valid token whose lease the request names, with the lease's id. The path goes first, because the policy judged it.
+fn find(context: &Context<'_>, in_path: &str) -> Result<Option<(String, Arc<Session>)>, Refusal> {
+    let id = if in_path.is_empty() { context.params.string("lease_id")?.unwrap_or_default() } else { in_path.into() };
+    if id.is_empty() {
+        return Err(Refusal::malformed("lease_id must be specified"));
+    }
+    let key = id.rsplit_once("/h").and_then(|(_, key)| <[u8; 32]>::try_from(hex::decode(key).ok()?).ok());
+    let Some(session) = key.map(|key| context.worker.session_by_key(&key)).transpose()?.flatten() else {
+        return Ok(None);
+    };
+    let actual = lease_id(&context.worker.tables()?.mounts, &session.key, &session.token);
+    Ok(actual.filter(|actual| *actual == id).map(|id| (id, session)))
+}
+
+fn lookup(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let (id, session) = find(context, "")?.ok_or(Refusal::malformed("invalid lease"))?;
+    let token = &session.token;
+    Ok(Answer::data(&json!({
+        "expire_time": token.expires.map(Timestamp::rfc3339),
+        "id": id,
+        "issue_time": token.issued.map(Timestamp::rfc3339),
+        "last_renewal": token.renewed.map(Timestamp::rfc3339),
+        "path": token.path,
+        "renewable": token.renewable,
+        "ttl": token.ttl_left_s(context.worker.app.barrier.judged_at()),
+    })))
+}
+
+/// Every token may call this, so, as in Vault, it does not extend tokens.
+fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    Err(Refusal::malformed(match find(context, id)? {
+        None => "lease not found",
+        Some((_, session)) if !session.token.renewable => "lease is not renewable",
+        Some(_) => "tokens cannot be renewed through this endpoint",
+    }))
+}
+
+async fn revoke(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    let status = revoked_status(context)?;
+    let Some((_, session)) = find(context, id)? else { return Ok(Answer::empty(status)) };
+    context.write_answer(|draft| token::revoke_tree(draft, &session.key), |()| Ok(Answer::empty(status))).await
+}
+
+async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<Answer, Refusal> {
+    let (status, folder, mut after) = (revoked_status(context)?, format!("{prefix}/"), None);
+    while let Some(mut leases) = next_page(context, &mut after).await? {
+        leases.retain(|lease| lease.id == prefix || lease.id.starts_with(&folder));
+        if !leases.is_empty() {
+            let end =
+                |draft: &mut Draft<'_>| leases.iter().try_for_each(|lease| token::revoke_tree(draft, &lease.token));
+            context.write_piece(end).await?;
+        }
+    }
+    Ok(Answer::empty(status))
+}
+
+/// A revocation is complete when it is answered; `sync` only selects the status that the client expects.
+fn revoked_status(context: &Context<'_>) -> Result<u16, Refusal> {
+    Ok(if context.params.bool("sync")? == Some(false) { 202 } else { 204 })
+}
+
+async fn list(context: &Context<'_>, folder: &str) -> Result<Answer, Refusal> {
+    let (mut names, mut after) = (BTreeSet::new(), None);
+    while let Some(leases) = next_page(context, &mut after).await? {
+        let below = leases.iter().filter_map(|lease| lease.id.strip_prefix(folder)?.split_inclusive('/').next());
+        names.extend(below.map(str::to_owned));
+    }
+    listing::answer(context, names.into_iter().collect())
+}
+
+/// The leases among the next rows of tokens; `None` after the last row.
+async fn next_page(context: &Context<'_>, after: &mut Option<Vec<u8>>) -> Result<Option<Vec<Lease>>, Refusal> {
+    tokio::task::yield_now().await;
+    let rows = context.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;
+    let Some(last) = rows.last() else { return Ok(None) };
+    *after = Some(last.key.clone());
+    let (keys, tables, now) = (context.keys()?, context.worker.tables()?, context.worker.app.barrier.judged_at());
+    let mut leases = Vec::new();
+    for row in &rows {
+        let key =
+            <[u8; 32]>::try_from(row.key.as_slice()).map_err(|_| Refusal::internal("a token's key is too short"))?;
+        let token = token::decode(&open(&keys, Table::Tokens, row)?)?;
+        if !token.is_expired(now) {
+            leases.extend(lease_id(&tables.mounts, &key, &token).map(|id| Lease { id, token: key }));
+        }
+    }
+    Ok(Some(leases))
+}
+
+/// The revocation of a token depends on no other system, so no lease is irrevocable.
+fn irrevocable(context: &Context<'_>, none: &Value) -> Result<Answer, Refusal> {
+    let is_asked = context.params.string("type")?.is_some_and(|kind| kind.eq_ignore_ascii_case("irrevocable"));
+    if is_asked { Ok(Answer::data(none)) } else { Err(Refusal::Absent) }
+}

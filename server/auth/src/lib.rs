@@ -1,0 +1,27 @@
+//! Log-in methods: a folder each. The methods that trust an outside issuer share `entries`, `import`, `text`, `remote` and [`jose`].
+
+pub mod token;
+
+pub mod userpass;
+
+pub mod approle;
+
+mod entries;
+
+mod import;
+
+mod text;
+
+mod remote;
+
+pub mod jose;
+
+pub mod jwt;
+
+pub mod kubernetes;
+
+pub mod cert;
+pub mod identity;
+pub mod leases;
+pub mod locked_users;
+pub mod password_policies;

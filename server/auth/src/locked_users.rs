@@ -1,0 +1,74 @@
+//! `sys/locked-users`: names that wrong credentials locked, and their release.
+
+use std::collections::BTreeMap;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Runs, Told};
+use keyward_core::pipeline::login::Logins;
+use keyward_policy::Operation;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use serde_json::json;
+
+/// What its records are about.
+const OBJECT: &str = "locked user";
+const ACCESSOR: Field = Field::text("mount_accessor");
+
+/// The family. The leader knows what is locked, since log-ins run there.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.locked-users",
+        at: "locked-users",
+        runs: Runs::Leader,
+        act: Act::Now(|context, _| list(context)),
+        told: Told::system(OBJECT),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "sys.locked-users.unlock",
+        at: "locked-users/**",
+        verbs: &[Operation::Update],
+        act: Act::Later(|context, path| Box::pin(unlock(context, path))),
+        told: Told::config(OBJECT),
+        ..Endpoint::WRITE
+    },
+];
+
+/// The names that are locked for at least one source, by mount.
+fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let wanted = context.params.string("mount_accessor")?.unwrap_or_default();
+    let tables = context.worker.tables()?;
+    let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for locked in context.worker.app.state::<Logins>().failures.locked(context.worker.app.barrier.now()) {
+        let Some(mount) = tables.mounts.iter().find(|mount| mount.id == locked.mount) else { continue };
+        if wanted.is_empty() || wanted == mount.accessor {
+            names.entry(&mount.accessor).or_default().push(locked.name);
+        }
+    }
+    let total: usize = names.values().map(Vec::len).sum();
+    let mounts = names.iter().map(
+        |(accessor, names)| json!({ "mount_accessor": accessor, "counts": names.len(), "alias_identifiers": names }),
+    );
+    let mounts: Vec<_> = mounts.collect();
+    let root = json!({ "namespace_id": "root", "namespace_path": "", "counts": total, "mount_accessors": mounts });
+    let by_namespace = if total == 0 { json!([]) } else { json!([root]) };
+    Ok(context
+        .with_parameter_warnings(Answer::data(&json!({ "by_namespace": by_namespace, "total": total })), &[ACCESSOR]))
+}
+
+/// `<accessor>/unlock/<name>`. What is not locked is no error.
+async fn unlock(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    let (accessor, name) =
+        path.split_once("/unlock/").filter(|(_, name)| !name.is_empty()).ok_or(Refusal::UnsupportedPath)?;
+    let tables = context.worker.tables()?;
+    if let Some(mount) = tables.mounts.iter().find(|mount| mount.accessor == accessor) {
+        // Nothing of it is in the state that a command could carry the record of.
+        context.record_first().await?;
+        // Names of users are kept in lower case, and role ids as they are.
+        for name in [name, &name.to_lowercase()] {
+            context.worker.app.state::<Logins>().failures.unlock(&*context.keys()?, mount.id, name);
+        }
+    }
+    Ok(Answer::no_content())
+}

@@ -1,0 +1,130 @@
+//! Requests of log-in methods to an issuer or a Kubernetes API server. Errors are causes for the log: they name the address, and
+//! quote nothing that was sent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use keyward_model::{Clock, Secret, SecretBytes};
+use keyward_providers::outbound::{Address, Outage, Request, Service};
+use serde_json::Value;
+use tokio::time::Instant;
+use url::{Position, Url};
+
+use super::text::{self, quoted};
+use keyward_core::runtime::app::App;
+
+/// Time for one request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+/// Bytes of an answer.
+const ANSWER_BYTES_MAX: usize = 512 << 10;
+/// Requests at once to one endpoint. Callers without a token cause them, so they are bounded.
+const AT_ONCE_MAX: usize = 64;
+
+/// How a mount connects to others.
+pub(super) struct Trust {
+    /// PEM of the only authorities that count; empty for those of this machine.
+    authorities: String,
+    strict: bool,
+    clock: Arc<dyn Clock>,
+}
+
+/// One URL and the connections to it.
+pub(super) struct Remote {
+    url: Url,
+    service: Service,
+    running: tokio::sync::Semaphore,
+}
+
+/// An answer. A body that is not JSON is null.
+pub(super) struct Reply {
+    pub(super) status: StatusCode,
+    pub(super) body: Value,
+}
+
+impl Trust {
+    pub(super) fn new(app: &App, authorities: &str) -> Self {
+        let (strict, clock) = (app.config.enforcement.strict, Arc::clone(app.barrier.clock()));
+        Self { authorities: text::pem(authorities), strict, clock }
+    }
+
+    #[cfg(test)]
+    pub(super) fn at(clock: Arc<dyn Clock>) -> Self {
+        Self { authorities: String::new(), strict: false, clock }
+    }
+
+    pub(super) fn now_s(&self) -> i64 {
+        self.clock.now().seconds()
+    }
+
+    /// Checks that requests may go to `url`.
+    pub(super) fn check(&self, url: &str) -> Result<(Url, Address), String> {
+        let url = Url::parse(url).map_err(|error| format!("it is not a URL: {error}"))?;
+        let address = Address::parse(&url[..Position::BeforePath], self.strict)?;
+        Ok((url, address))
+    }
+
+    /// Prepares requests to `url`. Nothing is sent yet.
+    pub(super) fn remote(&self, url: &str) -> Result<Remote, String> {
+        let ((url, address), clock) = (self.check(url)?, Arc::clone(&self.clock));
+        let service = if self.authorities.is_empty() || url.scheme() == "http" {
+            Service::new(vec![address], None, clock)
+        } else {
+            Service::pinned(address, &self.authorities, clock)
+        };
+        let service = service.map_err(|why| format!("{url}: {why}"))?;
+        Ok(Remote { url, service, running: tokio::sync::Semaphore::new(AT_ONCE_MAX) })
+    }
+}
+
+impl Remote {
+    /// The JSON object at the URL with `below` appended.
+    pub(super) async fn get(&self, below: &str, authorization: Option<&Secret<String>>) -> Result<Value, String> {
+        self.object(self.send(below, authorization, None).await?)
+    }
+
+    /// The body of a successful answer.
+    pub(super) fn object(&self, Reply { status, body }: Reply) -> Result<Value, String> {
+        if !status.is_success() {
+            let code = body["error"].as_str().map(|code| format!(": {}", quoted(code))).unwrap_or_default();
+            return Err(format!("{} answers {status}{code}", self.url));
+        }
+        if body.is_object() { Ok(body) } else { Err(format!("{} does not answer with a JSON object", self.url)) }
+    }
+
+    /// A POST of a body with its content type, or a GET without. Redirects are not followed.
+    pub(super) async fn send(
+        &self,
+        below: &str,
+        authorization: Option<&Secret<String>>,
+        body: Option<(&'static str, SecretBytes)>,
+    ) -> Result<Reply, String> {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::ACCEPT, HeaderValue::from_static("application/json, */*"));
+        if let Some(authorization) = authorization {
+            let mut value =
+                HeaderValue::from_str(authorization.expose()).map_err(|_| "a credential has control characters")?;
+            value.set_sensitive(true);
+            headers.insert(header::AUTHORIZATION, value);
+        }
+        let (path, until) =
+            ([&self.url[Position::BeforePath..Position::AfterQuery], below].concat(), Instant::now() + TIMEOUT);
+        let request = match body {
+            None => Request::new(Method::GET, path, headers, until, ANSWER_BYTES_MAX),
+            Some((kind, body)) => {
+                headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+                Request::new(Method::POST, path, headers, until, ANSWER_BYTES_MAX).with_body(body)
+            }
+        };
+        let failed = |outage: Outage| format!("{}: {}", self.url, outage.text());
+        let _running =
+            tokio::time::timeout_at(until, self.running.acquire()).await.map_err(|_| failed(Outage::Slow))?;
+        let response = self.service.send(&request).await.map_err(failed)?;
+        Ok(Reply { status: response.status, body: serde_json::from_slice(response.body.expose()).unwrap_or_default() })
+    }
+}
+
+/// The value of `Authorization` for a bearer token.
+pub(super) fn bearer(token: &str) -> Secret<String> {
+    Secret::new(["Bearer ", token].concat())
+}

@@ -1,0 +1,114 @@
+//! Texts that administrators and callers give: parameters, PEM files, patterns.
+
+use keyward_model::Secret;
+use keyward_wire::fields::{Field, Params};
+
+use keyward_core::pipeline::login::is_name;
+use keyward_core::error::Refusal;
+
+/// Characters of a caller's value that a cause quotes.
+const QUOTED_CHARS_MAX: usize = 128;
+
+/// A text parameter; empty if it is not given.
+pub(super) fn given(params: &Params<'_>, name: &str) -> Result<String, Refusal> {
+    Ok(params.string(name)?.unwrap_or_default().into_owned())
+}
+
+/// A credential, without the blanks, line ends and byte order mark of the file that it came from.
+pub(super) fn credential(params: &Params<'_>, name: &str) -> Result<Secret<String>, Refusal> {
+    Ok(Secret::new(trimmed(&params.string(name)?.unwrap_or_default()).to_owned()))
+}
+
+/// That a user or a role which comes from elsewhere has a name that requests can reach.
+pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
+    if is_name(name) && !name.contains(|c: char| c.is_ascii_uppercase()) {
+        return Ok(());
+    }
+    Err(Refusal::malformed("a name here has small letters, digits and `_`, and within it also `-` and `.`"))
+}
+
+/// Replaces a setting if its parameter is given.
+pub(super) fn set<T>(setting: &mut T, given: Option<impl Into<T>>) {
+    if let Some(given) = given {
+        *setting = given.into();
+    }
+}
+
+/// The refusal of a setting that OpenBao has. To store it without effect would mislead.
+pub(super) fn unsupported(setting: &str, instead: &str) -> Refusal {
+    Refusal::malformed(format!("Keyward does not support {setting}; {instead}"))
+}
+
+/// Unknown parameters are ignored, as in OpenBao. One that is nearly the name of a restriction is refused: without it, a role
+/// would admit more callers than its writer thinks.
+pub(super) fn refuse_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(), Refusal> {
+    let known = || fields.iter().map(Field::name);
+    let restricts =
+        |name: &&str| ["bound_", "allowed_", "required_", "audience"].iter().any(|part| name.contains(part));
+    for given in params.names().iter().filter(|given| known().all(|name| name != *given)) {
+        let is_near = |name: &&str| name.len().abs_diff(given.len()) <= 2 && strsim::osa_distance(name, given) <= 2;
+        if let Some(meant) = known().filter(restricts).find(is_near) {
+            return Err(Refusal::malformed(format!("unknown parameter {}: did you mean \"{meant}\"?", quoted(given))));
+        }
+    }
+    Ok(())
+}
+
+/// PEM without indentation, carriage returns and byte order marks.
+pub(super) fn pem(text: &str) -> String {
+    text.lines().map(trimmed).filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
+}
+
+fn trimmed(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
+}
+
+/// A caller's value as the cause of a refusal shows it: in JSON, and cut.
+pub(super) fn quoted(value: &(impl serde::Serialize + ?Sized)) -> String {
+    let mut text = serde_json::to_string(value).unwrap_or_default();
+    if let Some((end, _)) = text.char_indices().nth(QUOTED_CHARS_MAX) {
+        text.replace_range(end.., "…");
+    }
+    text
+}
+
+/// Whether `text` matches a pattern in which `*` stands for any characters.
+pub(super) fn glob(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
+    inner.and_then(|inner| middle.split('*').try_fold(inner, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn by_definition(pattern: &[u8], text: &[u8]) -> bool {
+        match pattern {
+            [] => text.is_empty(),
+            [b'*', rest @ ..] => (0..=text.len()).any(|at| by_definition(rest, &text[at..])),
+            [first, rest @ ..] => text.first() == Some(first) && by_definition(rest, &text[1..]),
+        }
+    }
+
+    #[test]
+    fn a_misspelt_restriction_is_refused() {
+        let fields = [Field::texts("bound_claims"), Field::texts("bound_claims_type"), Field::texts("token_ttl")];
+        for (query, fine) in
+            [("bound_claim=a", false), ("buond_claims=a", false), ("bound_claims=a", true), ("token_tl=1&name=a", true)]
+        {
+            let params = Params::from_query(query, keyward_wire::fields::Check::Handler);
+            assert_eq!(refuse_misspelt(&params, &fields).is_ok(), fine, "{query}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_star_stands_for_any_characters(pattern in "[aä*]{0,6}", text in "[aä]{0,6}") {
+            prop_assert_eq!(glob(&pattern, &text), by_definition(pattern.as_bytes(), text.as_bytes()));
+        }
+    }
+}

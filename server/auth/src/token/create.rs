@@ -1,0 +1,329 @@
+//! A new token.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use keyward_model::Secret;
+use keyward_model::event::EventKind;
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::{Field, Input, Params};
+use keyward_wire::json::{Kind, Raw};
+
+use super::roles::{self, Role, lesser};
+use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::admit::admit;
+use keyward_core::identity::token::issue;
+use keyward_core::identity::token::issue::Wish;
+use keyward_core::identity::token::ttl;
+use keyward_core::identity::token::ttl::Bounds;
+use keyward_core::identity::token::ttl::SECOND;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Token;
+use keyward_core::identity::token::TokenKind;
+use keyward_core::identity::token::batch;
+use keyward_wire::{duration, gotext};
+
+const FIELDS: [Field; 14] = [
+    Field::text("display_name"),
+    Field::text("entity_alias"),
+    Field::text("explicit_max_ttl"),
+    Field::text("id"),
+    Field::text("lease"),
+    Field::pairs("meta"),
+    Field::bool("no_default_policy"),
+    Field::bool("no_parent"),
+    Field::int("num_uses"),
+    Field::text("period"),
+    Field::texts("policies"),
+    Field::bool("renewable"),
+    Field::text("ttl"),
+    Field::text("type"),
+];
+
+const WEAK_ID: &str = "Supplying a custom ID for the token uses the weaker SHA1 hashing instead of the more secure \
+                       SHA2-256 HMAC for token obfuscation. SHA1 hashed tokens on the wire leads to less secure lookups.";
+
+/// Whose child the new token is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Line<'a> {
+    /// The caller's, unless it asks for none.
+    Child,
+    /// Nobody's.
+    Orphan,
+    /// As the role of this name says.
+    Role(&'a str),
+}
+
+/// What the caller asks for, in its types, nothing judged yet.
+struct Call {
+    chosen: Option<Secret<String>>,
+    display_name: String,
+    entity_alias: String,
+    explicit_max_ttl: String,
+    kind: String,
+    lease: String,
+    meta: Option<BTreeMap<String, String>>,
+    no_default_policy: bool,
+    no_parent: bool,
+    period: String,
+    policies: Vec<String>,
+    renewable: bool,
+    ttl: String,
+    uses: i64,
+}
+
+/// Lives that were asked for, in nanoseconds; 0 for none.
+#[derive(Clone, Copy)]
+struct Lives {
+    explicit_max: i64,
+    period: i64,
+    ttl: i64,
+}
+
+/// Issues a token below the caller's, or one without a parent, as far as the role allows where one is named.
+pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answer, Refusal> {
+    // Without a role nothing is narrower than the call.
+    let role = match line {
+        Line::Role(name) => {
+            roles::load(context, name)?.ok_or_else(|| Refusal::malformed(format!("unknown role {name}")))?
+        }
+        Line::Child | Line::Orphan => Role::default(),
+    };
+    let call = Call::read(context.params)?;
+    let session = context.session()?;
+    let parent = &session.token;
+    let sudo = context.permit.sudo();
+    let no_parent = Refusal::Malformed("parent token lookup failed: no parent found".into());
+    match (parent.kind, parent.uses) {
+        (TokenKind::Batch, _) => return Err(Refusal::malformed("batch tokens cannot create more tokens")),
+        (_, 0) => {}
+        (_, ..0) => return Err(no_parent), // its last use is this one
+        (_, 1..) => return Err(Refusal::malformed("restricted use token cannot generate child tokens")),
+    }
+    let kind = call.check(role.kind(&call.kind), sudo, line)?;
+    if !call.entity_alias.is_empty() && !role.allows_alias(&call.entity_alias.to_ascii_lowercase()) {
+        return Err(Refusal::malformed("invalid 'entity_alias' value"));
+    }
+    let policies = call.policies(&role, &parent.policies, sudo).map_err(Refusal::Malformed)?;
+    let orphan = match line {
+        Line::Role(_) => role.orphan,
+        Line::Orphan => true,
+        Line::Child if call.no_parent && !sudo => {
+            return Err(Refusal::malformed("root or sudo privileges required to create orphan token"));
+        }
+        Line::Child => call.no_parent,
+    };
+    let lives = call.lives(sudo)?;
+
+    let mount = context.mount()?;
+    let mut warnings = Vec::new();
+    let bounds = Bounds {
+        default: mount.default_lease().saturating_mul(SECOND),
+        max: mount.max_lease().saturating_mul(SECOND),
+        explicit_max: role.explicit_max(lives.explicit_max, |text| warnings.push(text)),
+        period: role.period(lives.period, |text| warnings.push(text)),
+    };
+    let uses = lesser(call.uses, role.uses);
+    let path = if role.path_suffix.is_empty() { "" } else { "/" };
+    let path = format!("{}{path}{}", context.request.path, role.path_suffix);
+    let entropy = context.worker.app.barrier.entropy();
+    let wanted = Token {
+        display_name: issue::display_name(&call.display_name),
+        meta: call.meta.clone(),
+        orphan,
+        explicit_max_ttl_s: ttl::seconds_up(lives.explicit_max),
+        period_s: ttl::seconds_up(lives.period),
+        uses,
+        uses_made: uses,
+        renewable: call.renewable && role.renewable,
+        // Orphans too: otherwise a token would shed its bounds by making one.
+        bound_cidrs: if role.bound_cidrs.is_empty() { parent.bound_cidrs.clone() } else { role.bound_cidrs },
+        role: if let Line::Role(name) = line { Some(name.to_owned()) } else { None },
+        entity: parent.entity.filter(|_| !orphan),
+        ..Token::new(kind, &path, policies, context.request.received, entropy)
+    };
+    context.note(|facts| facts.set(EventKind::TokenIssued, "create", "token"));
+    let (fresh, text, warning) = context
+        .write(|draft| {
+            let now = draft.now();
+            let parent = token::get(draft, &session.key)?.filter(|(parent, _)| !parent.is_expired(now));
+            let Some((parent, _)) = parent else { return Err(no_parent.clone()) };
+            let mut fresh = wanted.clone();
+            if !call.entity_alias.is_empty() {
+                fresh.entity = Some(admit(draft, mount, &call.entity_alias)?.0);
+            }
+            let warning = fresh.begin(&bounds, lives.ttl, now)?;
+            if fresh.expires.is_none() && parent.expires.is_some() {
+                return Err(Refusal::malformed("expiring root tokens cannot create non-expiring root tokens"));
+            }
+            let above: &[u8] = if orphan { b"" } else { &session.key };
+            let text = match kind {
+                TokenKind::Batch => batch::issue(draft, &mut fresh, above)?,
+                TokenKind::Service | TokenKind::Wrapping => call.store(draft, &fresh, above)?,
+            };
+            Ok((fresh, text, warning))
+        })
+        .await?;
+
+    let mut answer = context.worker.shown(&fresh, text.expose(), fresh.creation_ttl_s)?;
+    let (known, now) = (context.worker.tables()?, context.worker.app.barrier.judged_at());
+    let stands = |name: &str| known.policies.get(name).is_some_and(|policy| !policy.is_expired(now));
+    let ghosts = fresh.policies.iter().filter(|name| *name != "root" && !stands(name));
+    let ghosts = ghosts.map(|name| format!("Policy {} does not exist", gotext::quote(name)));
+    let weak = call.chosen.as_ref().map(|_| WEAK_ID.to_owned());
+    for warning in warnings.into_iter().chain(warning).chain(weak).chain(ghosts) {
+        answer.warn(warning);
+    }
+    Ok(context.with_parameter_warnings(answer, &FIELDS))
+}
+
+impl Call {
+    fn read(params: &Params<'_>) -> Result<Self, Refusal> {
+        let text = |field| params.string(field).map(|text| text.map(Cow::into_owned).unwrap_or_default());
+        let meta = match params.get("meta") {
+            Some(Input::Json(raw)) if raw.kind() == Kind::Null => None,
+            _ => params.pairs("meta")?,
+        };
+        Ok(Self {
+            chosen: Some(Secret::new(text("id")?)).filter(|id| !id.expose().is_empty()),
+            display_name: text("display_name")?,
+            entity_alias: text("entity_alias")?,
+            explicit_max_ttl: text("explicit_max_ttl")?,
+            kind: text("type")?,
+            lease: text("lease")?,
+            meta,
+            no_default_policy: params.bool("no_default_policy")?.unwrap_or(false),
+            no_parent: params.bool("no_parent")?.unwrap_or(false),
+            period: text("period")?,
+            policies: names(params)?,
+            renewable: params.bool("renewable")?.unwrap_or(true),
+            ttl: text("ttl")?,
+            uses: params.int("num_uses")?.unwrap_or(0),
+        })
+    }
+
+    /// Stores a service token: under the text that the caller chose, or a fresh one.
+    fn store(&self, draft: &mut Draft<'_>, token: &Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
+        let text = match &self.chosen {
+            Some(chosen) => {
+                issue::check_chosen(chosen.expose()).map_err(Refusal::malformed)?;
+                Secret::new(chosen.expose().clone())
+            }
+            None => token::fresh(draft.entropy()),
+        };
+        let key = token::key_of(draft.keyring(), text.expose());
+        if token::get(draft, &key)?.is_some() {
+            return Err(Refusal::malformed("cannot create a token with a duplicate ID"));
+        }
+        token::put(draft, &key, token, parent)?;
+        Ok(text)
+    }
+
+    /// The policies of the new token.
+    fn policies(&self, role: &Role, parent: &[String], sudo: bool) -> Result<Vec<String>, Cow<'static, str>> {
+        if !role.decides_policies() {
+            let no_default = self.no_default_policy || role.no_default_policy;
+            return issue::policies(&Wish { given: &self.policies, parent, sudo, no_default });
+        }
+        let policies = role.policies(&self.policies, parent, self.no_default_policy)?;
+        issue::check(&policies, parent)?;
+        Ok(policies)
+    }
+
+    /// What can be refused without looking at policies or times. Gives the kind, of which `name` is the one that is wanted.
+    fn check(&self, name: &str, sudo: bool, line: Line<'_>) -> Result<TokenKind, Refusal> {
+        let kind = match name {
+            "" | "service" => TokenKind::Service,
+            "batch" => TokenKind::Batch,
+            _ => return Err(Refusal::malformed("invalid 'token_type' value")),
+        };
+        if kind == TokenKind::Batch {
+            self.check_batch()?;
+        }
+        if self.uses < 0 {
+            return Err(Refusal::malformed("number of uses cannot be negative"));
+        }
+        if !self.entity_alias.is_empty() && !matches!(line, Line::Role(_)) {
+            return Err(Refusal::malformed("'entity_alias' is only allowed in combination with token role"));
+        }
+        if self.chosen.is_some() && !sudo {
+            return Err(Refusal::malformed("root or sudo privileges required to specify token id"));
+        }
+        Ok(kind)
+    }
+
+    /// That nothing is asked for that batch tokens do not have.
+    fn check_batch(&self) -> Result<(), Refusal> {
+        let is_set = |name: &str, text: &str| {
+            let nanos = duration::parse(text);
+            nanos.map(|nanos| nanos != 0).map_err(|_| Refusal::malformed(format!("'{name}' value could not be parsed")))
+        };
+        for (name, is_set) in [
+            ("explicit_max_ttl", is_set("explicit_max_ttl", &self.explicit_max_ttl)?),
+            ("num_uses", self.uses != 0),
+            ("period", is_set("period", &self.period)?),
+        ] {
+            if is_set {
+                return Err(Refusal::malformed(format!("batch tokens cannot have \"{name}\" set")));
+            }
+        }
+        Ok(())
+    }
+
+    fn lives(&self, sudo: bool) -> Result<Lives, Refusal> {
+        let explicit_max = nanos("explicit_max_ttl", &self.explicit_max_ttl)?;
+        let period = nanos("period", &self.period)?;
+        if period > 0 && !sudo {
+            return Err(Refusal::malformed("root or sudo privileges required to create periodic token"));
+        }
+        let ttl = if self.ttl.is_empty() { nanos("lease", &self.lease)? } else { nanos("ttl", &self.ttl)? };
+        Ok(Lives { explicit_max, period, ttl })
+    }
+}
+
+/// A life that was asked for, in nanoseconds.
+fn nanos(field: &str, text: &str) -> Result<i64, Refusal> {
+    let nanos = duration::parse(text).map_err(Refusal::Malformed)?;
+    if nanos < 0 { Err(Refusal::malformed(format!("{field} must be positive"))) } else { Ok(nanos) }
+}
+
+/// `policies`: a list of names, or one name; commas are part of it.
+fn names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
+    let items: Vec<Raw<'_>> = match params.get("policies") {
+        None => return Ok(Vec::new()),
+        Some(Input::Query(values)) => return Ok(values.to_vec()),
+        Some(Input::Json(raw)) => match raw.kind() {
+            Kind::Null => return Ok(Vec::new()),
+            Kind::Array => raw.elements().collect(),
+            Kind::Object if raw.members().next().is_none() => return Ok(Vec::new()),
+            Kind::String if raw.string().is_some_and(|text| text.is_empty()) => return Ok(Vec::new()),
+            Kind::Object | Kind::String | Kind::Bool | Kind::Number => vec![raw],
+        },
+    };
+    let (mut names, mut faults) = (Vec::new(), String::new());
+    for (at, item) in items.into_iter().enumerate() {
+        match item.kind() {
+            Kind::String => names.push(item.string().unwrap_or_default().into_owned()),
+            Kind::Number => names.push(item.text().to_owned()),
+            Kind::Bool => names.push(if item.text() == "true" { "1" } else { "0" }.to_owned()),
+            Kind::Null => names.push(String::new()),
+            Kind::Array | Kind::Object => {
+                let kind = if item.kind() == Kind::Array { "[]interface {}" } else { "map[string]interface {}" };
+                // Writing to a string cannot fail.
+                let _ = write!(faults, "\n'[{at}]' expected type 'string', got unconvertible type '{kind}'");
+            }
+        }
+    }
+    if faults.is_empty() {
+        return Ok(names);
+    }
+    Err(Refusal::malformed(format!(
+        "Field validation failed: error converting input for field \"policies\": decoding failed due to the following error(s):\n{faults}"
+    )))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,123 @@
+//! Tokens that come from a Vault: they go on with their ends, uses, periods and family.
+
+use keyward_model::{SecretBytes, Table};
+use keyward_policy::sanitize_policies;
+use keyward_state::Draft;
+
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Importer;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::pipeline::import::id_of;
+use keyward_core::pipeline::import::mount_of;
+use keyward_core::pipeline::import::state_of;
+use keyward_core::pipeline::import::taken;
+use keyward_core::pipeline::import::unknown_form;
+use keyward_core::pipeline::import::waits;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Origin;
+use keyward_core::identity::token::Token;
+use keyward_core::identity::token::TokenKind;
+use keyward_core::identity::token::imported;
+use keyward_api::import::content;
+
+/// A token, by its accessor.
+pub(super) const TOKEN: Importer = Importer {
+    below: imported::BELOW,
+    object: "imported tokens",
+    look,
+    prepare,
+    remove: |draft, at| find(draft, at.name)?.map_or(Ok(()), |found| token::revoke_tree(draft, &found.key)),
+    keeps_removals: true,
+    tell: None,
+};
+
+/// A token that was neither revoked nor used up. Its time may be over: the source may have renewed it.
+struct Found {
+    key: [u8; 32],
+    token: Token,
+    group: Vec<u8>,
+}
+
+fn find(draft: &mut Draft<'_>, accessor: &str) -> Result<Option<Found>, Refusal> {
+    let hash = draft.keyring().accessor_hash(accessor.as_bytes());
+    let Some(row) = draft.get(Table::Accessors, &hash)? else { return Ok(None) };
+    let key = row.body.expose().as_slice().try_into();
+    let key: [u8; 32] = key.map_err(|_| Refusal::internal("an accessor's row does not name a token"))?;
+    let found = token::get(draft, &key)?.filter(|(token, _)| !token.is_withdrawn());
+    Ok(found.map(|(token, group)| Found { key, token, group }))
+}
+
+fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+    find(draft, at.name)?.map(|found| state_of(&(found.token, found.group))).transpose()
+}
+
+fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let given: content::Token = given.read()?;
+    let (policies, entropy) = (sanitize_policies(&given.policies, false), at.worker.app.barrier.entropy());
+    if at.name.is_empty() || given.id.expose().is_empty() || given.uses < 0 {
+        return Err(unknown_form());
+    }
+    let token = Token {
+        accessor: at.name.to_owned(),
+        display_name: given.display_name.clone(),
+        meta: given.meta.clone(),
+        issued: given.issued,
+        renewed: given.renewed,
+        creation_ttl_s: given.ttl_s,
+        ttl_s: given.ttl_s,
+        expires: given.expires,
+        explicit_max_ttl_s: given.explicit_max_ttl_s,
+        period_s: given.period_s,
+        uses: given.uses,
+        bound_cidrs: given.bound_cidrs.clone(),
+        role: given.role.clone(),
+        entity: given.entity.as_deref().map(id_of).transpose()?,
+        renewable: given.renewable,
+        imported: Some(at.source),
+        ..Token::new(TokenKind::Service, &given.path, policies, given.created, entropy)
+    };
+    if token.is_root() && !at.by_root {
+        return Err(Refusal::malformed("only a root token brings root tokens"));
+    }
+    Ok(Prepared { merges: true, ..Prepared::new(move |draft| put(draft, at, &given, token.clone())) })
+}
+
+/// Of a token that is in use on both sides, the later renewal and the fewer uses count.
+fn put(draft: &mut Draft<'_>, at: At<'_>, given: &content::Token, mut token: Token) -> Result<(), Refusal> {
+    let key = token::key_of(draft.keyring(), given.id.expose());
+    let here = find(draft, at.name)?;
+    let is_own = here.as_ref().map(|here| here.key == key && here.token.imported == token.imported);
+    if !is_own.unwrap_or(!draft.exists(Table::Tokens, &key)?) {
+        return Err(taken("another token here has its text or its accessor"));
+    }
+    let group = match (&given.login, &given.parent, &here) {
+        (Some((mount, alias)), _, _) => {
+            let mount = mount_of(draft, at, mount)?.filter(|mount| mount.is_auth());
+            let mount = mount.ok_or(waits("its log-in method is not here"))?.id;
+            token.login = Some(Origin { mount, alias: alias.clone() });
+            mount.0.to_vec()
+        }
+        // A token never gets another parent, so no family becomes a circle.
+        (None, Some(_), Some(here)) if here.token.login.is_none() => here.group.clone(),
+        (None, Some(parent), None) => find(draft, parent)?.ok_or(waits("its parent is not here"))?.key.to_vec(),
+        (None, _, _) => Vec::new(),
+    };
+    token.orphan = token.login.is_some() || group.is_empty();
+    if let Some(here) = &here {
+        token = merged(token, &here.token);
+    }
+    token::put(draft, &key, &token, &group)
+}
+
+fn merged(mut theirs: Token, ours: &Token) -> Token {
+    theirs.cubbyhole = ours.cubbyhole;
+    if ours.uses > 0 && theirs.uses > 0 {
+        theirs.uses = theirs.uses.min(ours.uses);
+    }
+    if ours.renewed > theirs.renewed {
+        (theirs.renewed, theirs.expires, theirs.ttl_s) = (ours.renewed, ours.expires, ours.ttl_s);
+    }
+    theirs
+}

@@ -1,0 +1,127 @@
+//! More time for a token.
+
+use keyward_model::Id;
+use keyward_model::event::EventKind;
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use keyward_wire::gotext;
+
+use super::{ACCESSOR, TOKEN, by_accessor, refuse_batch, roles, token_parameter};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::ttl;
+use keyward_core::identity::token::ttl::Bounds;
+use keyward_core::identity::token::ttl::SECOND;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Token;
+
+const BATCH: &str = "batch tokens cannot be renewed";
+const INCREMENT: Field = Field::duration("increment");
+
+/// What a caller learns if there is no such token, or it cannot be renewed.
+struct Texts {
+    unknown: Refusal,
+    fixed: Refusal,
+}
+
+/// The token in the parameters.
+pub(super) async fn renew(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let given = token_parameter(context)?.ok_or(Refusal::malformed("missing token ID"))?;
+    refuse_batch(context, given.expose(), BATCH)?;
+    let key = token::key_of(&*context.keys()?, given.expose());
+    if context.worker.session_by_key(&key)?.is_none() {
+        return Err(Refusal::malformed("token not found"));
+    }
+    extend(context, &key, given.expose(), &[TOKEN, INCREMENT], &Texts::by_token()).await
+}
+
+/// The caller's own token, whatever is given.
+pub(super) async fn renew_self(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&[TOKEN, INCREMENT])?;
+    let own = context.request.token().unwrap_or_default();
+    refuse_batch(context, own, BATCH)?;
+    extend(context, &context.session()?.key, own, &[TOKEN, INCREMENT], &Texts::by_token()).await
+}
+
+/// The token behind an accessor; the token itself is not told.
+pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let texts = Texts {
+        unknown: Refusal::MalformedList("invalid accessor".into()),
+        fixed: Refusal::MalformedList("invalid request".into()),
+    };
+    let session = by_accessor(context)?.ok_or_else(|| texts.unknown.clone())?;
+    extend(context, &session.key, "", &[ACCESSOR, INCREMENT], &texts).await
+}
+
+impl Texts {
+    fn by_token() -> Self {
+        Self { unknown: Refusal::malformed("token not found"), fixed: Refusal::malformed("lease is not renewable") }
+    }
+}
+
+async fn extend(
+    context: &Context<'_>,
+    key: &[u8; 32],
+    shown: &str,
+    fields: &[Field],
+    texts: &Texts,
+) -> Result<Answer, Refusal> {
+    let increment = context.params.duration("increment")?.unwrap_or(0).saturating_mul(SECOND);
+    let mount = context.mount()?;
+    context.note(|facts| facts.set(EventKind::TokenRenewed, "renew", "token"));
+    let (token, warning) = context
+        .write(|draft| {
+            let now = draft.now();
+            let Some((mut token, parent)) = token::get(draft, key)? else { return Err(texts.unknown.clone()) };
+            if token.uses < 0 || token.is_expired(now) {
+                return Err(texts.unknown.clone()); // on its last use it is as good as gone
+            }
+            if !token.renewable {
+                return Err(texts.fixed.clone());
+            }
+            let (bounds, usual) = match login::renewal(draft, context, &token)? {
+                Some((settings, method)) => (settings.bounds(&method), settings.ttl_s),
+                None => (bounds(&token, mount.default_lease(), mount.max_lease()), token.ttl_s),
+            };
+            // What was set for the token when it was made holds for its life.
+            let bounds = Bounds { explicit_max: token.explicit_max_ttl_s.saturating_mul(SECOND), ..bounds };
+            let wanted = if increment > 0 { increment } else { usual.saturating_mul(SECOND) };
+            let born = token.issued.unwrap_or(token.created);
+            let bounds = by_role(draft, mount.id, &token, bounds)?;
+            let granted = ttl::grant(&bounds, wanted, born, now)
+                .ok_or(Refusal::MalformedList("past the max TTL, cannot renew".into()))?;
+            token.ttl_s = ttl::seconds(granted.ttl);
+            token.expires = Some(ttl::end(granted.ttl, bounds.explicit_max, born, now));
+            token.renewed = Some(now);
+            token::put(draft, key, &token, &parent)?;
+            Ok((token, granted.warning))
+        })
+        .await?;
+    let mut answer = context.worker.shown(&token, shown, token.ttl_s)?;
+    if let Some(warning) = warning {
+        answer.warn(warning);
+    }
+    Ok(context.with_parameter_warnings(answer, fields))
+}
+
+/// The stricter of the token's own bounds and those that its role has by now, if it was made through one.
+fn by_role(draft: &mut Draft<'_>, mount: Id, token: &Token, own: Bounds) -> Result<Bounds, Refusal> {
+    let Some(name) = &token.role else { return Ok(own) };
+    let role = roles::get(draft, mount, name)?.ok_or_else(|| {
+        let why = format!("original token role {} could not be found, not renewing", gotext::quote(name));
+        Refusal::MalformedList(format!("failed to renew entry: {why}").into())
+    })?;
+    let (explicit_max, period) = (role.explicit_max(own.explicit_max, drop), role.period(own.period, drop));
+    Ok(Bounds { explicit_max, period, ..own })
+}
+
+fn bounds(token: &Token, default_s: i64, max_s: i64) -> Bounds {
+    Bounds {
+        default: default_s.saturating_mul(SECOND),
+        max: max_s.saturating_mul(SECOND),
+        explicit_max: token.explicit_max_ttl_s.saturating_mul(SECOND),
+        period: token.period_s.saturating_mul(SECOND),
+    }
+}

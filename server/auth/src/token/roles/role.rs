@@ -1,0 +1,396 @@
+//! What a token role says: its parameters, and what follows for the tokens that are made through it.
+
+use std::borrow::Cow;
+
+use keyward_policy::sanitize_policies;
+use keyward_wire::cidr::Cidr;
+use keyward_wire::fields::{Field, Input, Params};
+use keyward_wire::gotext;
+use keyward_wire::json::Kind as Json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::ttl::SECOND;
+
+/// All that the path of a role declares.
+pub(in crate::token) const FIELDS: [Field; 22] = [
+    Field::texts("allowed_entity_aliases"),
+    Field::texts("allowed_policies"),
+    Field::texts("allowed_policies_glob"),
+    Field::texts("bound_cidrs"),
+    Field::texts("disallowed_policies"),
+    Field::texts("disallowed_policies_glob"),
+    Field::duration("explicit_max_ttl"),
+    Field::bool("orphan"),
+    Field::text("path_suffix"),
+    Field::duration("period"),
+    Field::bool("renewable"),
+    Field::captured("role_name"),
+    Field::texts("token_bound_cidrs"),
+    Field::duration("token_explicit_max_ttl"),
+    // Those of log-in methods, which clients send along. They count for nothing.
+    Field::duration("token_max_ttl"),
+    Field::bool("token_no_default_policy"),
+    Field::int("token_num_uses"),
+    Field::duration("token_period"),
+    Field::texts("token_policies"),
+    Field::bool("token_strictly_bind_ip"),
+    Field::duration("token_ttl"),
+    Field::text("token_type"),
+];
+
+/// A token role, as its row has it.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::token) struct Role {
+    pub(super) allowed_policies: Vec<String>,
+    pub(super) allowed_policies_glob: Vec<String>,
+    pub(super) disallowed_policies: Vec<String>,
+    pub(super) disallowed_policies_glob: Vec<String>,
+    /// `None`: never set.
+    pub(in crate::token) allowed_entity_aliases: Option<Vec<String>>,
+    pub(in crate::token) orphan: bool,
+    pub(in crate::token) renewable: bool,
+    pub(in crate::token) path_suffix: String,
+    /// Seconds; 0 for none.
+    pub(in crate::token) period_s: i64,
+    /// Seconds; 0 for none.
+    pub(in crate::token) explicit_max_ttl_s: i64,
+    pub(in crate::token) bound_cidrs: Vec<String>,
+    pub(in crate::token) no_default_policy: bool,
+    /// 0 for any number.
+    pub(in crate::token) uses: i64,
+    pub(super) kind: Kind,
+    /// What was last given under its old name (`period`, `bound_cidrs` …): reads show it there, too.
+    pub(super) by_old_name: Vec<Cow<'static, str>>,
+}
+
+/// Which kind of token a role gives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Kind {
+    /// Always service tokens.
+    Service,
+    /// Always batch tokens.
+    Batch,
+    /// What is asked for, else service tokens.
+    DefaultService,
+    /// What is asked for, else batch tokens.
+    DefaultBatch,
+}
+
+impl Kind {
+    const ALL: [(&'static str, Self); 4] = [
+        ("service", Self::Service),
+        ("batch", Self::Batch),
+        ("default-service", Self::DefaultService),
+        ("default-batch", Self::DefaultBatch),
+    ];
+
+    fn read(params: &Params<'_>) -> Result<Option<Self>, Refusal> {
+        let given = match params.get("token_type") {
+            None => return Ok(None),
+            Some(Input::Json(raw)) if raw.kind() == Json::Null => {
+                return Err(Refusal::malformed("Invalid 'token_type' value: null"));
+            }
+            Some(_) => params.string("token_type")?.unwrap_or_default(),
+        };
+        let found = Self::ALL.iter().find(|(name, _)| *name == given).map(|(_, kind)| *kind);
+        let unknown = || Refusal::malformed(format!("invalid 'token_type' value {}", gotext::quote(&given)));
+        found.map(Some).ok_or_else(unknown)
+    }
+
+    fn name(self) -> &'static str {
+        Self::ALL.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+    }
+}
+
+impl Default for Role {
+    fn default() -> Self {
+        Self {
+            allowed_policies: Vec::new(),
+            allowed_policies_glob: Vec::new(),
+            disallowed_policies: Vec::new(),
+            disallowed_policies_glob: Vec::new(),
+            allowed_entity_aliases: None,
+            orphan: false,
+            renewable: true,
+            path_suffix: String::new(),
+            period_s: 0,
+            explicit_max_ttl_s: 0,
+            bound_cidrs: Vec::new(),
+            no_default_policy: false,
+            uses: 0,
+            kind: Kind::DefaultService,
+            by_old_name: Vec::new(),
+        }
+    }
+}
+
+impl Role {
+    pub(super) fn decode(body: &[u8]) -> Result<Self, Refusal> {
+        serde_json::from_slice(body).map_err(|error| Refusal::damaged("token role", error))
+    }
+
+    pub(super) fn encode(&self) -> Result<Vec<u8>, Refusal> {
+        serde_json::to_vec(self).map_err(|error| Refusal::internal(format!("token role: {error}")))
+    }
+
+    /// Takes over what is given, and leaves the rest. `max_s` is the mount's longest lease. Gives warnings.
+    ///
+    /// # Errors
+    /// A parameter has a wrong value, or they do not go together.
+    pub(super) fn update(&mut self, params: &Params<'_>, max_s: i64) -> Result<Vec<String>, Refusal> {
+        let mut warnings = Vec::new();
+        let names = |field| Ok::<_, Refusal>(params.strings(field)?.map(|names| sanitize_policies(&names, false)));
+        set(&mut self.allowed_policies, names("allowed_policies")?);
+        set(&mut self.allowed_policies_glob, names("allowed_policies_glob")?);
+        set(&mut self.disallowed_policies, names("disallowed_policies")?);
+        set(&mut self.disallowed_policies_glob, names("disallowed_policies_glob")?);
+        if let Some(aliases) = names("allowed_entity_aliases")? {
+            self.allowed_entity_aliases = Some(aliases);
+        }
+        set(&mut self.orphan, params.bool("orphan")?);
+        set(&mut self.renewable, params.bool("renewable")?);
+        if let Some(suffix) = params.string("path_suffix")? {
+            check_suffix(&suffix)?;
+            self.path_suffix = suffix.into_owned();
+        }
+        let period = self.either("period", &mut warnings, |name| Ok(params.duration(name)?))?;
+        set(&mut self.period_s, period);
+        let longest = self.either("explicit_max_ttl", &mut warnings, |name| Ok(params.duration(name)?))?;
+        set(&mut self.explicit_max_ttl_s, longest);
+        let bounds = self.either("bound_cidrs", &mut warnings, |name| networks(params, name))?;
+        set(&mut self.bound_cidrs, bounds);
+        set(&mut self.no_default_policy, params.bool("token_no_default_policy")?);
+        set(&mut self.uses, params.int("token_num_uses")?);
+        set(&mut self.kind, Kind::read(params)?);
+        self.check()?;
+        if self.explicit_max_ttl_s > max_s {
+            warnings.push(format!(
+                "Given explicit max TTL of {} is greater than system/mount allowed value of {max_s} seconds; tokens get the \
+                 smaller one",
+                self.explicit_max_ttl_s
+            ));
+        }
+        Ok(warnings)
+    }
+
+    /// A parameter that has a new name, with `token_` before it, and an old one. The new one wins.
+    fn either<T>(
+        &mut self,
+        old: &'static str,
+        warnings: &mut Vec<String>,
+        read: impl Fn(&str) -> Result<Option<T>, Refusal>,
+    ) -> Result<Option<T>, Refusal> {
+        let new = format!("token_{old}");
+        let (by_new, by_old) = (read(&new)?, read(old)?);
+        if by_new.is_some() || by_old.is_some() {
+            self.by_old_name.retain(|name| name != old);
+        }
+        match (by_new, by_old) {
+            (Some(value), by_old) => {
+                if by_old.is_some() {
+                    warnings.push(format!(
+                        "Both '{new}' and deprecated '{old}' value supplied, ignoring the deprecated value"
+                    ));
+                }
+                Ok(Some(value))
+            }
+            (None, Some(value)) => {
+                self.by_old_name.push(Cow::Borrowed(old));
+                Ok(Some(value))
+            }
+            (None, None) => Ok(None),
+        }
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        if self.uses < 0 {
+            return Err(Refusal::malformed("error parsing role fields: 'token_num_uses' cannot be negative"));
+        }
+        let never = match self.kind {
+            Kind::Service | Kind::DefaultService | Kind::DefaultBatch => return Ok(()),
+            Kind::Batch if !self.orphan => "non-orphan tokens",
+            Kind::Batch if self.period_s != 0 => "periodic tokens",
+            Kind::Batch if self.renewable => "renewable tokens",
+            Kind::Batch if self.explicit_max_ttl_s != 0 => "tokens with an explicit max TTL",
+            Kind::Batch if self.uses != 0 => "tokens with limited use count",
+            Kind::Batch => return Ok(()),
+        };
+        Err(Refusal::malformed(format!("'token_type' cannot be 'batch' when role is set to generate {never}")))
+    }
+
+    /// As a read shows it.
+    pub(super) fn shown(&self, name: &str) -> Value {
+        let old = |name: &str| self.by_old_name.iter().any(|old| old == name);
+        let mut shown = json!({
+            "allowed_entity_aliases": self.allowed_entity_aliases,
+            "allowed_policies": self.allowed_policies,
+            "allowed_policies_glob": self.allowed_policies_glob,
+            "disallowed_policies": self.disallowed_policies,
+            "disallowed_policies_glob": self.disallowed_policies_glob,
+            "explicit_max_ttl": if old("explicit_max_ttl") { self.explicit_max_ttl_s } else { 0 },
+            "name": name,
+            "orphan": self.orphan,
+            "path_suffix": self.path_suffix,
+            "period": if old("period") { self.period_s } else { 0 },
+            "renewable": self.renewable,
+            "token_explicit_max_ttl": self.explicit_max_ttl_s,
+            "token_no_default_policy": self.no_default_policy,
+            "token_period": self.period_s,
+            "token_type": self.kind.name(),
+        });
+        if !self.bound_cidrs.is_empty() {
+            shown["token_bound_cidrs"] = json!(self.bound_cidrs);
+            if old("bound_cidrs") {
+                shown["bound_cidrs"] = json!(self.bound_cidrs);
+            }
+        }
+        if self.uses != 0 {
+            shown["token_num_uses"] = json!(self.uses);
+        }
+        shown
+    }
+
+    /// The longest life of a token for which `asked` nanoseconds are asked, in nanoseconds; 0 for none.
+    pub(in crate::token) fn explicit_max(&self, asked: i64, warn: impl FnOnce(String)) -> i64 {
+        Self::stricter("Explicit max TTL", asked, self.explicit_max_ttl_s, warn)
+    }
+
+    /// The same for its period.
+    pub(in crate::token) fn period(&self, asked: i64, warn: impl FnOnce(String)) -> i64 {
+        Self::stricter("Period", asked, self.period_s, warn)
+    }
+
+    fn stricter(what: &str, asked: i64, own_s: i64, warn: impl FnOnce(String)) -> i64 {
+        let least = lesser(asked, own_s.saturating_mul(SECOND));
+        if asked > 0 && own_s > 0 {
+            let seconds = least / SECOND;
+            warn(format!(
+                "{what} specified both during creation call and in role; using the lesser value of {seconds} seconds"
+            ));
+        }
+        least
+    }
+
+    /// The type of a token for which `asked` is asked.
+    pub(in crate::token) fn kind<'a>(&self, asked: &'a str) -> &'a str {
+        match (self.kind, asked) {
+            (Kind::Service, _) => "service",
+            (Kind::Batch, _) | (Kind::DefaultBatch, "") => "batch",
+            (Kind::DefaultService | Kind::DefaultBatch, _) => asked,
+        }
+    }
+
+    /// Whether a token may stand for the entity with this alias, which is in lower case.
+    pub(in crate::token) fn allows_alias(&self, alias: &str) -> bool {
+        self.allowed_entity_aliases.iter().flatten().any(|allowed| fits(&allowed.to_ascii_lowercase(), alias))
+    }
+
+    /// Whether the role decides about policies, and not what the caller holds.
+    pub(in crate::token) fn decides_policies(&self) -> bool {
+        [&self.allowed_policies, &self.allowed_policies_glob, &self.disallowed_policies, &self.disallowed_policies_glob]
+            .iter()
+            .any(|names| !names.is_empty())
+    }
+
+    /// The policies of a token for which `given` are asked; the caller's are `parent`.
+    ///
+    /// # Errors
+    /// The text of the refusal.
+    pub(in crate::token) fn policies(
+        &self,
+        given: &[String],
+        parent: &[String],
+        no_default: bool,
+    ) -> Result<Vec<String>, String> {
+        let is_banned = |name: &String| {
+            self.disallowed_policies.contains(name) || self.disallowed_policies_glob.iter().any(|glob| fits(glob, name))
+        };
+        let with_default = !no_default && !self.no_default_policy && !is_banned(&"default".to_owned());
+        let allowed = sanitize_policies(&self.allowed_policies, with_default);
+        let has_allowed = !self.allowed_policies.is_empty() || !self.allowed_policies_glob.is_empty();
+        let policies = match given {
+            [] if has_allowed => allowed,
+            [] => sanitize_policies(parent, with_default),
+            given => {
+                let wanted = sanitize_policies(given, with_default);
+                let may = |name: &String| {
+                    allowed.contains(name) || self.allowed_policies_glob.iter().any(|glob| fits(glob, name))
+                };
+                if has_allowed && !wanted.iter().all(may) {
+                    let [wanted, allowed, globs] = [&wanted, &allowed, &self.allowed_policies_glob].map(|l| quoted(l));
+                    return Err(format!(
+                        "token policies ({wanted}) must be subset of the role's allowed policies ({allowed}) or glob \
+                         policies ({globs})"
+                    ));
+                }
+                wanted
+            }
+        };
+        match policies.iter().find(|name| is_banned(name)) {
+            Some(name) => Err(format!("token policy {} is disallowed by this role", gotext::quote(name))),
+            None => Ok(policies),
+        }
+    }
+}
+
+/// The lesser of two bounds, of which 0 is none.
+pub(in crate::token) fn lesser(one: i64, other: i64) -> i64 {
+    if one == 0 || other == 0 { one + other } else { one.min(other) }
+}
+
+fn set<T>(place: &mut T, given: Option<T>) {
+    if let Some(given) = given {
+        *place = given;
+    }
+}
+
+/// Addresses and networks, each in its one form.
+fn networks(params: &Params<'_>, name: &str) -> Result<Option<Vec<String>>, Refusal> {
+    let Some(given) = params.strings(name)? else { return Ok(None) };
+    let what = if name == "bound_cidrs" { "bound_cidrs" } else { "role fields" };
+    let read = |text: &String| Cidr::parse(text).map(|cidr| cidr.to_string());
+    let networks = given.iter().map(read).collect::<Result<_, _>>();
+    networks.map(Some).map_err(|why| Refusal::malformed(format!("error parsing {what}: {why}")))
+}
+
+/// What may stand after a role's name in the path of its tokens: three characters of a name in a row are enough.
+fn check_suffix(suffix: &str) -> Result<(), Refusal> {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let fits = suffix.split(|c| !is_word(c) && c != '-' && c != '.').any(|part| {
+        let (first, last) = (part.find(is_word), part.rfind(is_word));
+        first.zip(last).is_some_and(|(first, last)| last - first >= 2)
+    });
+    if !suffix.is_empty() && !fits {
+        return Err(Refusal::malformed(
+            "given role path suffix contains invalid characters; must match \\w[\\w-.]+\\w",
+        ));
+    }
+    if suffix.contains("..") {
+        return Err(Refusal::malformed("error registering path suffix: path cannot contain parent references"));
+    }
+    Ok(())
+}
+
+/// Whether a name fits a pattern, in which each `*` stands for any text.
+fn fits(pattern: &str, name: &str) -> bool {
+    let Some((head, mut rest)) = pattern.split_once('*') else { return pattern == name };
+    let Some(mut name) = name.strip_prefix(head) else { return false };
+    while let Some((part, after)) = rest.split_once('*') {
+        let Some(at) = name.find(part) else { return false };
+        (name, rest) = (&name[at + part.len()..], after);
+    }
+    name.ends_with(rest)
+}
+
+/// Names as Go prints a list of quoted texts.
+fn quoted(names: &[String]) -> String {
+    let names: Vec<String> = names.iter().map(|name| gotext::quote(name)).collect();
+    format!("[{}]", names.join(" "))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,40 @@
+//! Users that come from a Vault, with the bcrypt hashes of their passwords.
+
+use keyward_crypto::PasswordHash;
+use keyward_model::Table;
+
+use super::user::{self, User};
+use super::users;
+use crate::text::check_name;
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Importer;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::pipeline::import::state_of;
+use keyward_core::error::Refusal;
+
+/// A user, by name. The first log-in hashes the password anew, which is no change.
+pub(super) const USER: Importer = Importer {
+    below: "users/",
+    object: "imported users",
+    look: |draft, at| {
+        let found = user::get(draft, at.mount.id, at.name)?;
+        found.map(|user| state_of(&(user.password_mark(), &user.token))).transpose()
+    },
+    prepare,
+    remove: |draft, at| {
+        let key = user::names(at.mount.id).key(draft.keyring(), at.name);
+        Ok(draft.remove(Table::Entries, &key)?)
+    },
+    keeps_removals: false,
+    tell: None,
+};
+
+fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    check_name(at.name)?;
+    let (params, note) = given.params(&users::fields())?;
+    let hash = PasswordHash::from_bcrypt(&params.string("password_hash")?.unwrap_or_default());
+    let mut user = User::imported(&hash.map_err(|error| Refusal::malformed(error.to_string()))?);
+    user.token.update(&params, &[])?;
+    Ok(Prepared { note, ..Prepared::new(move |draft| user::put(draft, at.mount.id, at.name, &user)) })
+}

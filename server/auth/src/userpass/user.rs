@@ -1,0 +1,133 @@
+//! What is kept of a user: an entry of the mount, under the name in lower case.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::{Logins, Settings, turns};
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::PasswordHash;
+use keyward_crypto::password::BcryptError;
+use keyward_model::{Id, SecretBytes, Table};
+use keyward_state::tree::Tree;
+use keyward_state::{Columns, Draft};
+use keyward_wire::fields::Params;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+/// Octets of a password. Longer ones would only cost time.
+pub(super) const PASSWORD_BYTES_MAX: usize = 4096;
+
+/// A user.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct User {
+    /// As [`PasswordHash::text`] has it.
+    password: String,
+    /// What the tokens of log-ins may be.
+    pub(super) token: Settings,
+    /// While the password is the one that came from a Vault: SHA-256 of its hash there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    imported: Option<String>,
+}
+
+impl User {
+    /// One who may do nothing yet.
+    pub(super) fn new(password: &PasswordHash) -> Self {
+        Self { password: password.text().to_owned(), token: Settings::default(), imported: None }
+    }
+
+    /// The same with the password that it had in a Vault.
+    pub(super) fn imported(password: &PasswordHash) -> Self {
+        Self { imported: Some(hex::encode(Sha256::digest(password.text()))), ..Self::new(password) }
+    }
+
+    /// Changes with the password, and not when that is hashed anew.
+    pub(super) fn password_mark(&self) -> &str {
+        self.imported.as_deref().unwrap_or(&self.password)
+    }
+
+    /// What proves the user.
+    pub(super) fn password(&self) -> PasswordHash {
+        PasswordHash::from_text(self.password.clone())
+    }
+
+    /// Gives another password.
+    pub(super) fn set_password(&mut self, password: &PasswordHash) {
+        self.rehash(password);
+        self.imported = None;
+    }
+
+    /// Gives another hash of the same password.
+    pub(super) fn rehash(&mut self, password: &PasswordHash) {
+        password.text().clone_into(&mut self.password);
+    }
+}
+
+/// The users of a mount, by name.
+pub(super) fn names(mount: Id) -> Tree {
+    Tree { mount, leaves: Table::Entries }
+}
+
+/// A user as this thread can read it.
+///
+/// # Errors
+/// Sealed, or the row cannot be read.
+pub fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<User>, Refusal> {
+    let key = names(mount).key(&*worker.app.barrier.keyring()?, name);
+    let opened = worker.app.barrier.read(worker.reader(), Table::Entries, &key)?;
+    opened.map(|opened| decode(opened.body.expose())).transpose()
+}
+
+/// A user as all commands before this one leave it.
+///
+/// # Errors
+/// The row cannot be read.
+pub(super) fn get(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option<User>, Refusal> {
+    let key = names(mount).key(draft.keyring(), name);
+    draft.get(Table::Entries, &key)?.map(|opened| decode(opened.body.expose())).transpose()
+}
+
+/// Puts a user in place.
+///
+/// # Errors
+/// The row before cannot be read.
+pub(super) fn put(draft: &mut Draft<'_>, mount: Id, name: &str, user: &User) -> Result<(), Refusal> {
+    let key = names(mount).key(draft.keyring(), name);
+    let body = serde_json::to_vec(user).map_err(|error| Refusal::internal(format!("user: {error}")))?;
+    Ok(draft.put(Table::Entries, &key, Columns::default(), &body)?)
+}
+
+/// The password in a parameter; `None` if it is absent or empty.
+///
+/// # Errors
+/// It is no text.
+pub(super) fn given(params: &Params<'_>) -> Result<Option<SecretBytes>, Refusal> {
+    let given = params.string("password")?.filter(|text| !text.is_empty());
+    Ok(given.map(|text| SecretBytes::new(text.into_owned().into_bytes())))
+}
+
+/// The hash of the new password that is given, or the hash itself where that is; `None` for neither.
+///
+/// # Errors
+/// Both are given, or what is given cannot be one.
+pub(super) async fn hash_given(context: &Context<'_>) -> Result<Option<PasswordHash>, Refusal> {
+    let hash = context.params.string("password_hash")?.filter(|text| !text.is_empty());
+    match (given(context.params)?, hash) {
+        (None, None) => Ok(None),
+        (Some(_), Some(_)) => Err(Refusal::malformed("only one of password or password_hash may be provided")),
+        (None, Some(hash)) => {
+            let refused = |error: BcryptError| Refusal::malformed(error.to_string());
+            PasswordHash::from_bcrypt(&hash).map(Some).map_err(refused)
+        }
+        (Some(password), None) if password.expose().len() > PASSWORD_BYTES_MAX => {
+            Err(Refusal::malformed(format!("a password has {PASSWORD_BYTES_MAX} bytes at most")))
+        }
+        (Some(password), None) => {
+            let app = std::sync::Arc::clone(&context.worker.app);
+            let turn = app.state::<Logins>().turns.take(context.request.source).await?;
+            turns::run(&turn, move || PasswordHash::of(&password, app.barrier.entropy())).await.map(Some)
+        }
+    }
+}
+
+fn decode(body: &[u8]) -> Result<User, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::damaged("user row", error))
+}

@@ -1,0 +1,143 @@
+//! `users/…`: users are written, read, listed and deleted. A policy may permit the password alone, for the users themselves.
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Session;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_core::pipeline::login::{Holder, one_name, settings};
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Table;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use serde_json::{Value, json};
+
+use super::user::{self, User};
+
+const NAME: Field = Field::captured("username");
+const PASSWORD: [Field; 2] = [Field::text("password"), Field::text("password_hash")];
+/// Names of settings from before all methods shared them.
+const OLD: [Field; 4] =
+    [Field::texts("policies"), Field::duration("ttl"), Field::duration("max_ttl"), Field::texts("bound_cidrs")];
+const OLD_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "bound_cidrs"];
+
+const NO_PASSWORD: Refusal =
+    Refusal::Malformed(std::borrow::Cow::Borrowed("must provide either password or password_hash"));
+const ABSENT: Refusal = Refusal::Unnamed(std::borrow::Cow::Borrowed("username does not exist"));
+
+pub(super) fn fields() -> Vec<Field> {
+    [&[NAME][..], &PASSWORD[..], &settings::FIELDS[..], &OLD[..]].concat()
+}
+
+pub(super) fn exists(worker: &Worker, _: &Session, mount: &Mount, name: &str) -> Result<bool, Refusal> {
+    Ok(user::find(worker, mount.id, &name.to_ascii_lowercase())?.is_some())
+}
+
+/// The names of all users.
+pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refusal> {
+    Ok(user::names(mount.id).list(&*worker.app.barrier.keyring()?, worker.reader(), "")?)
+}
+
+/// The user of this name, for who asks what they may do.
+pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
+    let alias = name.to_ascii_lowercase();
+    Ok(user::find(worker, mount.id, &alias)?.map(|user| Holder {
+        metadata: [("username".to_owned(), alias.clone())].into(),
+        alias,
+        settings: user.token,
+    }))
+}
+
+pub(super) fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&listing::FIELDS)?;
+    let names = user::names(context.mount()?.id).list(&*context.keys()?, context.reader(), "")?;
+    let names = listing::page(context, names)?;
+    if names.is_empty() {
+        return Err(Refusal::Absent);
+    }
+    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &listing::FIELDS))
+}
+
+pub(super) fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let fields = fields();
+    context.params.check(&fields)?;
+    let user = user::find(context.worker, context.mount()?.id, &one_name(context, name)?)?.ok_or(Refusal::Absent)?;
+    Ok(context.with_parameter_warnings(Answer::data(&Value::Object(user.token.shown())), &fields))
+}
+
+/// A new user needs a password; one that is there keeps what is not given.
+pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let (fields, mount, name) = (fields(), context.mount()?.id, one_name(context, name)?);
+    context.params.check(&fields)?;
+    let hash = user::hash_given(context).await?;
+    context
+        .write_answer(
+            |draft| {
+                let mut user = match (user::get(draft, mount, &name)?, &hash) {
+                    (None, None) => return Err(NO_PASSWORD),
+                    (None, Some(hash)) => User::new(hash),
+                    (Some(user), None) => user,
+                    (Some(mut user), Some(hash)) => {
+                        user.set_password(hash);
+                        user
+                    }
+                };
+                let warnings = user.token.update(context.params, OLD_NAMES)?;
+                user::put(draft, mount, &name, &user)?;
+                Ok(warnings)
+            },
+            |warnings| Ok(context.with_parameter_warnings(Answer::warned(warnings), &fields)),
+        )
+        .await
+}
+
+pub(super) async fn write_password(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    context.params.check(&PASSWORD)?;
+    let hash = user::hash_given(context).await?.ok_or(NO_PASSWORD)?;
+    change(context, name, |user| {
+        user.set_password(&hash);
+        Ok(())
+    })
+    .await
+}
+
+/// Nothing else changes, whatever else is given.
+pub(super) async fn write_policies(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    context.params.check(&[Field::texts("token_policies"), Field::texts("policies")])?;
+    change(context, name, |user| user.token.update_policies(context.params)).await
+}
+
+async fn change(
+    context: &Context<'_>,
+    name: &str,
+    change: impl Fn(&mut User) -> Result<(), Refusal>,
+) -> Result<Answer, Refusal> {
+    let (mount, name) = (context.mount()?.id, one_name(context, name)?);
+    context
+        .write_answer(
+            |draft| {
+                let mut user = user::get(draft, mount, &name)?.ok_or(ABSENT)?;
+                change(&mut user)?;
+                user::put(draft, mount, &name, &user)
+            },
+            |()| Ok(Answer::no_content()),
+        )
+        .await
+}
+
+/// Deletes a user; none is no error. Tokens of earlier log-ins stay, and cannot be renewed.
+pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let (names, name) = (user::names(context.mount()?.id), one_name(context, name)?);
+    context
+        .write_answer(
+            |draft| {
+                let key = names.key(draft.keyring(), &name);
+                if draft.exists(Table::Entries, &key)? {
+                    draft.remove(Table::Entries, &key)?;
+                }
+                Ok(())
+            },
+            |()| Ok(Answer::no_content()),
+        )
+        .await
+}

@@ -1,0 +1,173 @@
+//! A backup of this node while it serves.
+//!
+//! A thread reads one pinned state. Writers do not wait for it, but SQLite's write-ahead log grows until it ends. So the backup
+//! is cancelled when its receiver stalls, or when that log endangers the node.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_state::error::storage;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use crate::format;
+use crate::format::{BackupError, Summary};
+
+/// Backups that a node makes at once.
+pub const AT_ONCE_MAX: usize = 3;
+/// How long the receiver may take for one part.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// How often the limits are checked while the receiver stalls.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// While clients write, the thread rests this many times as long as it has worked, up to [`REST_MAX`] for a part.
+const REST_FACTOR: u32 = 2;
+const REST_MAX: Duration = Duration::from_millis(20);
+/// Growth of the write-ahead log from which the thread no longer rests, and at which it gives up.
+const WAL_HURRY_BYTES: u64 = 2 << 30;
+const WAL_BYTES_MAX: u64 = 8 << 30;
+/// Once the write-ahead log has grown by this much, as much must stay free above the reserve.
+const MARGIN_BYTES: u64 = 64 << 20;
+
+/// A backup in progress. Dropping it cancels the backup.
+#[derive(Debug)]
+pub struct Download {
+    parts: mpsc::Receiver<Bytes>,
+    outcome: Option<oneshot::Receiver<Result<Summary, BackupError>>>,
+    summary: Option<Summary>,
+    thread: Thread,
+}
+
+/// Starts a backup of everything that this node has applied. The caller writes the audit record.
+///
+/// # Errors
+/// The node is sealed, or already makes [`AT_ONCE_MAX`] backups.
+pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
+    let turn = Arc::clone(&app.state::<BackupPermits>().0).try_acquire_owned().map_err(|_| {
+        Refusal::Unavailable(format!("this node is making {AT_ONCE_MAX} backups already; try again later").into())
+    })?;
+    let reader = app.store.reader().map_err(storage)?;
+    reader.pin().map_err(storage)?;
+    let (keys, now) = (app.barrier.keyring()?, app.barrier.now());
+    let format = formats::load(&keys, &reader)?;
+    let ((sender, parts), (tell, outcome)) = (mpsc::channel(1), oneshot::channel());
+    let out = Paced {
+        app: Arc::clone(app),
+        sender,
+        buffer: Vec::new(),
+        since: Instant::now(),
+        applied: app.barrier.node().status().applied,
+        wal_before: app.store.wal_bytes(),
+    };
+    let work = move || {
+        let written = format::write(&reader, &keys, format, now, out);
+        drop((reader, turn));
+        match &written {
+            Ok(done) => tracing::info!(bytes = done.bytes, index = done.manifest.index, "a backup was made"),
+            Err(error) => tracing::warn!(error = %error, "a backup failed"),
+        }
+        drop(tell.send(written));
+    };
+    let spawned = thread::Builder::new().name("backup".into()).spawn(work);
+    let thread = spawned.map_err(|error| Refusal::internal(format!("backup thread: {error}")))?.thread().clone();
+    Ok(Download { parts, outcome: Some(outcome), summary: None, thread })
+}
+
+impl Download {
+    /// The next bytes of the file, about 1 MiB; `None` when it is complete.
+    ///
+    /// # Errors
+    /// The backup failed or was cancelled. The bytes so far are no valid backup.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
+        if let Some(part) = self.parts.recv().await {
+            self.thread.unpark();
+            return Ok(Some(part));
+        }
+        if let Some(outcome) = self.outcome.take() {
+            self.summary = Some(outcome.await.map_err(io::Error::other)??);
+        }
+        self.summary.as_ref().map(|_| None).ok_or_else(|| cancelled("it failed earlier").into())
+    }
+
+    /// What the backup holds, once it is complete.
+    pub fn summary(&self) -> Option<&Summary> {
+        self.summary.as_ref()
+    }
+}
+
+/// Sends what was written at each flush, and leaves processor and disk to clients in between.
+struct Paced {
+    app: Arc<App>,
+    sender: mpsc::Sender<Bytes>,
+    buffer: Vec<u8>,
+    /// When work on this part began.
+    since: Instant,
+    /// The last applied entry at the previous flush.
+    applied: Option<u64>,
+    wal_before: u64,
+}
+
+impl Paced {
+    /// Returns how much the write-ahead log has grown, if the backup may go on.
+    fn check(&self) -> io::Result<u64> {
+        let grown = self.app.store.wal_bytes().saturating_sub(self.wal_before);
+        if self.app.barrier.is_sealed() {
+            return Err(cancelled("the node was sealed or stops"));
+        }
+        if grown > WAL_BYTES_MAX || (grown > MARGIN_BYTES && !self.app.barrier.node().has_room(MARGIN_BYTES)?) {
+            return Err(cancelled(&format!(
+                "writes since its start take {} MiB of disk; free space, or use a faster destination",
+                grown >> 20
+            )));
+        }
+        Ok(grown)
+    }
+}
+
+impl Write for Paced {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.buffer.write(data)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the pause itself is the purpose")]
+    fn flush(&mut self) -> io::Result<()> {
+        let (worked, waiting) = (self.since.elapsed(), Instant::now());
+        let mut part = Bytes::copy_from_slice(&self.buffer);
+        self.buffer.clear();
+        let grown = loop {
+            let grown = self.check()?;
+            match self.sender.try_send(part) {
+                Ok(()) => break grown,
+                Err(TrySendError::Closed(_)) => return Err(cancelled("its receiver went away")),
+                Err(_) if waiting.elapsed() > STALL_MAX => return Err(cancelled("its receiver stalled")),
+                Err(TrySendError::Full(back)) => part = back,
+            }
+            thread::park_timeout(CHECK_EVERY);
+        };
+        let applied = self.app.barrier.node().status().applied;
+        if std::mem::replace(&mut self.applied, applied) != applied && grown < WAL_HURRY_BYTES {
+            thread::sleep((worked * REST_FACTOR).min(REST_MAX));
+        }
+        self.since = Instant::now();
+        Ok(())
+    }
+}
+
+fn cancelled(why: &str) -> io::Error {
+    io::Error::other(format!("the backup was cancelled: {why}"))
+}
+
+/// Limits how many backups are made at once.
+struct BackupPermits(Arc<Semaphore>);
+
+impl NodeState for BackupPermits {
+    fn new(_: &App) -> Self {
+        Self(Arc::new(Semaphore::new(AT_ONCE_MAX)))
+    }
+}

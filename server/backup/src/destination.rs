@@ -1,0 +1,153 @@
+//! Where backups are kept: a folder, or a prefix in an S3 bucket. A backup appears there whole or not at all.
+//!
+//! Reading order: `location` (how people name a destination), `name` (file names and retention), this file, `access` (S3
+//! settings). Every call blocks.
+
+mod access;
+mod name;
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use keyward_model::{Clock, Id};
+use keyward_node::config::{Backup, Location};
+use keyward_providers::s3::Bucket;
+
+pub use self::name::{EXTENSION, Name};
+
+/// The suffix of a file that is still being written.
+const PARTIAL: &str = ".partial";
+/// The write buffer of a file.
+const BUFFER_BYTES: usize = 1 << 20;
+
+/// A destination that is ready for use.
+pub enum Destination {
+    /// A folder of this machine.
+    Folder(PathBuf),
+    /// A bucket, and the prefix of the keys.
+    S3(Box<Bucket>, String),
+}
+
+impl Destination {
+    /// Reads the credentials of an S3 store, or checks that a folder exists. A missing folder is not created: its volume
+    /// may not be mounted.
+    ///
+    /// # Errors
+    /// What is missing, and where to set it.
+    pub fn open(location: &Location, settings: &Backup, clock: Arc<dyn Clock>) -> io::Result<Self> {
+        match location {
+            Location::Folder(folder) if folder.try_exists()? => Ok(Self::Folder(folder.clone())),
+            Location::Folder(_) => Err(io::Error::other("the folder does not exist: create it, or mount its volume")),
+            Location::S3 { bucket, prefix } => {
+                Ok(Self::S3(Box::new(Bucket::new(bucket, access::read(settings)?, clock)?), prefix.clone()))
+            }
+        }
+    }
+
+    /// The finished backups of all clusters with their sizes in bytes, oldest first.
+    ///
+    /// # Errors
+    /// The destination cannot be listed.
+    pub fn backups(&self) -> io::Result<Vec<(Name, u64)>> {
+        let files = self.files()?;
+        let mut backups: Vec<_> = files.iter().filter_map(|(file, bytes)| Some((Name::parse(file)?, *bytes))).collect();
+        backups.sort_by_key(|(name, _)| name.time);
+        Ok(backups)
+    }
+
+    /// Stores what `write` writes as `file`, which is durable when this returns.
+    ///
+    /// # Errors
+    /// That of `write`, or of the destination. No incomplete file has this name afterwards.
+    pub fn put<T>(&self, file: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
+        match self {
+            Self::Folder(folder) => put_file(folder, file, write),
+            Self::S3(bucket, prefix) => {
+                let mut upload = bucket.upload(&format!("{prefix}{file}"))?;
+                let written = write(&mut upload)?;
+                upload.finish()?;
+                Ok(written)
+            }
+        }
+    }
+
+    /// Removes `file`, if it exists.
+    ///
+    /// # Errors
+    /// It cannot be removed.
+    pub fn remove(&self, file: &str) -> io::Result<()> {
+        match self {
+            Self::Folder(folder) => match fs::remove_file(folder.join(file)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                removed => removed,
+            },
+            Self::S3(bucket, prefix) => bucket.delete(&format!("{prefix}{file}")),
+        }
+    }
+
+    /// Removes the files that interrupted scheduled backups of `cluster` left in a folder.
+    ///
+    /// # Errors
+    /// The folder cannot be listed or changed.
+    pub fn remove_partial(&self, cluster: Id) -> io::Result<()> {
+        if let Self::Folder(_) = self {
+            for (file, _) in self.files()? {
+                if file.strip_suffix(PARTIAL).and_then(Name::parse).is_some_and(|name| name.is_scheduled_by(cluster)) {
+                    self.remove(&file)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Name and size of the files whose names begin like those of backups.
+    fn files(&self) -> io::Result<Vec<(String, u64)>> {
+        match self {
+            Self::Folder(folder) => {
+                let file = |entry: fs::DirEntry| {
+                    let name = entry.file_name().into_string().ok().filter(|name| name.starts_with(name::PREFIX))?;
+                    Some((name, entry.metadata().ok().filter(fs::Metadata::is_file)?.len()))
+                };
+                fs::read_dir(folder)?.filter_map(|entry| entry.map(file).transpose()).collect()
+            }
+            Self::S3(bucket, prefix) => {
+                let objects = bucket.list(&format!("{prefix}{}", name::PREFIX))?.into_iter();
+                Ok(objects.filter_map(|(key, bytes)| Some((key.strip_prefix(prefix)?.to_owned(), bytes))).collect())
+            }
+        }
+    }
+}
+
+fn put_file<T>(folder: &Path, name: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
+    let partial = folder.join(format!("{name}{PARTIAL}"));
+    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, Synced(file));
+    let written = write(&mut out).and_then(|written| {
+        out.flush()?;
+        fs::rename(&partial, folder.join(name))?;
+        File::open(folder)?.sync_all()?;
+        Ok(written)
+    });
+    if written.is_err() {
+        fs::remove_file(&partial).ok();
+    }
+    written
+}
+
+/// A file that is synced after each write. One large sync at the end would stall the Raft log if it is on the same disk.
+struct Synced(File);
+
+impl Write for Synced {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.0.write(bytes)?;
+        self.0.sync_data()?;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,72 @@
+//! Endpoint, region and credentials of an S3 store: from the settings, else from AWS's variables and credentials file.
+//! They are read for each backup, so a rotated key needs no restart. No metadata service is asked.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use keyward_model::Secret;
+use keyward_providers::s3::{Access, Credentials};
+
+use keyward_node::config::Backup;
+use keyward_node::files;
+
+/// The region that stores without regions expect.
+const DEFAULT_REGION: &str = "us-east-1";
+
+pub(super) fn read(settings: &Backup) -> io::Result<Access> {
+    let endpoint = settings.s3_endpoint.clone().or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+    let region = settings.s3_region.clone().or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+    if endpoint.is_none() && region.is_none() {
+        return Err(io::Error::other(
+            "no store is named: set backup.s3_region or AWS_REGION for Amazon S3, \
+             backup.s3_endpoint or AWS_ENDPOINT_URL for another store",
+        ));
+    }
+    let ca_file = settings.s3_ca_file.clone().or_else(|| variable(&["AWS_CA_BUNDLE"]).map(PathBuf::from));
+    Ok(Access {
+        endpoint,
+        region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+        authorities: ca_file.as_deref().map(text).transpose()?,
+        credentials: credentials(settings)?,
+    })
+}
+
+fn credentials(settings: &Backup) -> io::Result<Credentials> {
+    if let Some(file) = &settings.s3_credentials_file {
+        return from_file(file);
+    }
+    let secret = |name| variable(&[name]).map(Secret::new);
+    match (variable(&["AWS_ACCESS_KEY_ID"]), secret("AWS_SECRET_ACCESS_KEY"), secret("AWS_SESSION_TOKEN")) {
+        (Some(id), Some(key), token) => {
+            Ok(Credentials::new(&id, key.expose(), token.as_ref().map(|token| token.expose().as_str())))
+        }
+        (None, None, _) => {
+            let home = || Some(Path::new(&variable(&["HOME"])?).join(".aws/credentials")).filter(|file| file.exists());
+            let file = variable(&["AWS_SHARED_CREDENTIALS_FILE"]).map(PathBuf::from).or_else(home);
+            from_file(&file.ok_or_else(|| {
+                io::Error::other(
+                    "there are no credentials: set backup.s3_credentials_file, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+                )
+            })?)
+        }
+        _ => Err(io::Error::other("only one of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY is set: set both")),
+    }
+}
+
+fn from_file(file: &Path) -> io::Result<Credentials> {
+    if let Some(warning) = files::open_to_others(file) {
+        tracing::warn!("{warning}");
+    }
+    let (text, profile) = (Secret::new(text(file)?), variable(&["AWS_PROFILE"]));
+    Credentials::parse(text.expose(), profile.as_deref().unwrap_or("default"))
+        .map_err(|why| io::Error::other(format!("{}: {why}", file.display())))
+}
+
+fn text(file: &Path) -> io::Result<String> {
+    files::read_text(file).map_err(|error| io::Error::other(format!("cannot read {}: {error}", file.display())))
+}
+
+/// The first of these variables that has a value.
+fn variable(names: &[&str]) -> Option<String> {
+    names.iter().filter_map(|name| Some(std::env::var(name).ok()?.trim().to_owned())).find(|value| !value.is_empty())
+}

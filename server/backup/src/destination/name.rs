@@ -1,0 +1,108 @@
+//! The file names of backups, and the retention that is decided from them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::fmt;
+
+use keyward_model::{Id, Timestamp};
+
+use keyward_node::config::Backup;
+
+/// What the name of a backup ends with.
+pub const EXTENSION: &str = ".snap";
+/// What it begins with.
+pub(super) const PREFIX: &str = "keyward-";
+const MANUAL: &str = "-manual";
+const DAY_S: i64 = 86_400;
+
+/// `keyward-2026-12-25T140000Z-<cluster id>.snap`, with `-manual` before the dot unless the schedule made it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Name {
+    /// When the backup began, in whole seconds.
+    pub time: Timestamp,
+    /// The cluster that it is a backup of.
+    pub cluster: Id,
+    /// Whether the schedule made it.
+    pub scheduled: bool,
+}
+
+impl Name {
+    /// The name of a backup that begins at `now`.
+    pub fn new(now: Timestamp, cluster: Id, scheduled: bool) -> Self {
+        Self { time: Timestamp(0).plus_seconds(now.seconds()), cluster, scheduled }
+    }
+
+    /// `None` for a file that has any other name.
+    pub fn parse(file: &str) -> Option<Self> {
+        let (time, rest) = file.strip_prefix(PREFIX)?.strip_suffix(EXTENSION)?.split_once("Z-")?;
+        let time =
+            Timestamp::parse_rfc3339(&format!("{}:{}:{}Z", time.get(..13)?, time.get(13..15)?, time.get(15..)?))?;
+        let name = Self::new(time, Id::from_uuid(rest.trim_end_matches(MANUAL))?, !rest.ends_with(MANUAL));
+        (name.to_string() == file).then_some(name)
+    }
+
+    /// Whether the schedule of `cluster` made this backup.
+    pub fn is_scheduled_by(&self, cluster: Id) -> bool {
+        self.scheduled && self.cluster == cluster
+    }
+
+    /// Which of `all` may be removed now that this backup is stored, oldest first: only older scheduled backups of the same
+    /// cluster. Retention counts backups and does not use their age, so neither an outage nor a clock jump empties it.
+    pub fn supersedes(self, all: impl IntoIterator<Item = Self>, settings: &Backup) -> Vec<Self> {
+        let Some(keep_older) = settings.keep.checked_sub(1) else { return Vec::new() };
+        let is_older = |name: &Self| name.is_scheduled_by(self.cluster) && name.time < self.time;
+        let mut older: Vec<_> = all.into_iter().filter(is_older).collect();
+        older.sort_by_key(|name| Reverse(name.time));
+        let mut days = BTreeSet::from([self.time.seconds() / DAY_S]);
+        let mut expired = Vec::new();
+        for (index, name) in older.into_iter().enumerate() {
+            let is_daily = days.len() <= settings.keep_daily && days.insert(name.time.seconds() / DAY_S);
+            if index >= keep_older && !is_daily {
+                expired.push(name);
+            }
+        }
+        expired.reverse();
+        expired
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (time, kind) = (self.time.rfc3339().replace(':', ""), if self.scheduled { "" } else { MANUAL });
+        write!(f, "{PREFIX}{time}-{}{kind}{EXTENSION}", self.cluster.to_uuid())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(hour: i64) -> Name {
+        Name::new(Timestamp(7).plus_seconds(hour * 3600), Id([1; 16]), true)
+    }
+
+    #[test]
+    fn only_exact_names_are_backups() {
+        let file = at(25).to_string();
+        assert_eq!(file, "keyward-1970-01-02T010000Z-01010101-0101-0101-0101-010101010101.snap");
+        for name in [at(25), Name { scheduled: false, ..at(25) }] {
+            assert_eq!(Name::parse(&name.to_string()), Some(name));
+        }
+        for other in [format!("{file}.partial"), file.replace(".snap", " (1).snap"), file.replace('Z', ".5Z")] {
+            assert_eq!(Name::parse(&other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn retention_keeps_the_newest_and_the_last_of_each_day() {
+        let expired = |keep, keep_daily| {
+            let others = [Name { scheduled: false, ..at(2) }, Name { cluster: Id([2; 16]), ..at(3) }];
+            let all = [1, 23, 25, 47, 96, 97, 98, 9000].map(at).into_iter().chain(others);
+            at(98).supersedes(all, &Backup { keep, keep_daily, ..Backup::default() })
+        };
+        assert_eq!(expired(0, 0), []);
+        assert_eq!(expired(1, 0), [1, 23, 25, 47, 96, 97].map(at));
+        assert_eq!(expired(2, 1), [1, 23, 25, 96].map(at));
+        assert_eq!(expired(3, 30), [1, 25].map(at));
+    }
+}

@@ -1,0 +1,54 @@
+//! `GET sys/storage/raft/snapshot`: a backup, at the route that Vault's clients know.
+
+use std::time::Instant;
+
+use futures_util::stream;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::runtime::worker::Worker;
+use keyward_wire::answer::{Answer, BoxError, Form};
+use tokio::sync::oneshot;
+
+use crate::create;
+use crate::format::MEDIA_TYPE;
+use crate::status::Taken;
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "sys.snapshot.read",
+    at: "storage/raft/snapshot",
+    told: Told::system("backup"),
+    act: Act::Now(download),
+    ..Endpoint::READ
+}];
+
+/// A failure after the first byte breaks the connection, and the file lacks its signature.
+fn download(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    if context.request.wrap_ttl.is_some() {
+        return Err(Refusal::malformed("a backup cannot be wrapped"));
+    }
+    let start = (create::stream(&context.worker.app)?, note_when_sent(context.worker));
+    let parts = stream::try_unfold(start, |(mut download, sent)| async move {
+        if let Some(part) = download.next().await? {
+            return Ok::<_, BoxError>(Some((Frame::data(part), (download, sent))));
+        }
+        sent.send(download.summary().map_or(0, |summary| summary.bytes)).ok();
+        Ok(None)
+    });
+    Ok(Answer::new(200, Form::Stream(MEDIA_TYPE, Box::pin(StreamBody::new(parts)))))
+}
+
+/// Notes a manual backup once its size is sent to the channel. The response does not wait for that.
+fn note_when_sent(worker: &Worker) -> oneshot::Sender<u64> {
+    let (sender, receiver) = oneshot::channel();
+    let (time, began, worker) = (worker.app.barrier.now(), Instant::now(), worker.handle());
+    drop(tokio::task::spawn_local(async move {
+        if let (Ok(bytes), Some(worker)) = (receiver.await, worker) {
+            Taken::new(time, bytes, began.elapsed(), None).note_manual(&worker).await;
+        }
+    }));
+    sender
+}

@@ -1,0 +1,106 @@
+//! `sys/backups/status` reports the schedule, the last backup and the last rehearsal. `sys/backups/rehearsal` takes the result
+//! of a rehearsal.
+
+use keyward_model::Timestamp;
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+
+use crate::status::BackupStatus;
+use crate::status::Rehearsal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Runs;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::error::Refusal;
+
+/// The longest location or error of a rehearsal, in characters.
+pub const TEXT_CHARS_MAX: usize = 1024;
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.backups.status",
+        at: "backups/status",
+        runs: Runs::LeaderKnowsMost,
+        told: Told::system("backup status"),
+        act: Act::Now(status),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "sys.backups.rehearsal",
+        at: "backups/rehearsal",
+        told: Told::config("backup rehearsal"),
+        act: Act::Later(|context, _| Box::pin(report(context))),
+        ..Endpoint::WRITE
+    },
+];
+
+fn status(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let app = &context.worker.app;
+    let (status, settings, now) = (BackupStatus::load(context.reader())?, &app.config.backup, app.barrier.now());
+    let dated = |time: Timestamp, mut facts: Value| {
+        facts["time"] = json!(time.rounded_to_second().rfc3339());
+        facts["age_s"] = json!((now.seconds() - time.seconds()).max(0));
+        facts
+    };
+    let answer = Answer::data(&json!({
+        "now": now.rfc3339(),
+        "schedule": status.next(settings, now).map(|next| json!({
+            "destination": settings.destination,
+            "interval_s": settings.interval_s,
+            "keep": settings.keep,
+            "keep_daily": settings.keep_daily,
+            "next": next.rounded_to_second().rfc3339(),
+        })),
+        "last_backup": status.last().map(|last| dated(last.time, json!({
+            "bytes": last.bytes,
+            "seconds": last.seconds,
+            "scheduled": last.location.is_some(),
+            "location": last.location,
+        }))),
+        "failure": status.failing(app).map(|failure| dated(failure.time, json!({
+            "attempts": failure.attempts,
+            "error": failure.error,
+        }))),
+        "overdue": status.is_overdue(app),
+        "last_rehearsal": status.rehearsal.as_ref().map(|last| dated(last.time, json!({
+            "ok": last.error.is_none(),
+            "location": last.location,
+            "entries": last.entries,
+            "seconds": last.seconds,
+            "error": last.error,
+        }))),
+    }));
+    Ok(context.with_parameter_warnings(answer, &[]))
+}
+
+async fn report(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let params = context.params;
+    let text = |name: &str| match params.string(name)? {
+        Some(text) if text.chars().count() > TEXT_CHARS_MAX || text.contains(char::is_control) => {
+            Err(Refusal::malformed(format!("`{name}` must be one line of at most {TEXT_CHARS_MAX} characters")))
+        }
+        text => Ok(text.filter(|text| !text.is_empty()).map(String::from)),
+    };
+    let count = |name: &str| {
+        let count = params.int64(name)?.and_then(|count| u64::try_from(count).ok());
+        count.ok_or_else(|| Refusal::malformed(format!("`{name}` must be a whole number, 0 or more")))
+    };
+    let cluster = BackupStatus::load(context.reader())?.cluster;
+    if text("cluster_id")? != Some(cluster.to_uuid()) {
+        return Err(Refusal::malformed("`cluster_id` must be the id of this cluster"));
+    }
+    let rehearsal = Rehearsal {
+        time: context.worker.app.barrier.now(),
+        location: text("location")?.ok_or_else(|| Refusal::malformed("`location` must name the backup"))?,
+        entries: count("entries")?,
+        seconds: count("duration_ms")? as f64 / 1000.0,
+        error: text("error")?,
+    };
+    let decide = |draft: &mut Draft<'_>| {
+        BackupStatus::change(draft, cluster, |status| status.rehearsal = Some(rehearsal.clone()))
+    };
+    context.write_answer(decide, |()| Ok(Answer::no_content())).await
+}

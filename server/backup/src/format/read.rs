@@ -1,0 +1,208 @@
+//! Reads a backup in one pass, and checks all that can be checked without keys.
+//!
+//! Members must come in their order under their exact names. No name is ever used as a path.
+
+use std::io::{self, BufReader, ErrorKind, Read};
+
+use flate2::bufread::MultiGzDecoder;
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+
+use super::manifest::Tally;
+use super::{
+    BackupError, Item, LAYOUT, MANIFEST, Manifest, SIGNATURE, SUMS, Summary, TOTALS, Totals, part_name, sum_line,
+};
+use keyward_node::build;
+
+/// The size of a member: more than a part with the largest entry that the log takes.
+const MEMBER_BYTES_MAX: u64 = 80 << 20;
+/// The size of the manifest, and of the padding behind the last member.
+const SMALL_BYTES_MAX: u64 = 64 << 10;
+/// How much is read from the source at once.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// The digest of a backup's checksums, and the signature that claims to be of it.
+#[derive(Debug)]
+pub(super) struct Signed {
+    pub(super) digest: [u8; 32],
+    pub(super) signature: [u8; 32],
+}
+
+/// Reads the manifest from the beginning of a backup. No checksum is compared.
+///
+/// # Errors
+/// It is no backup, or one of a newer release.
+pub fn manifest(source: impl Read) -> Result<Manifest, BackupError> {
+    decompressed(source, |plain| Members::of(&mut tar::Archive::new(plain))?.manifest()).map(|(manifest, _)| manifest)
+}
+
+/// Reads a whole backup, and compares its checksums, totals and state sum.
+///
+/// # Errors
+/// It is no backup, cut off, damaged, or of a newer release.
+pub fn check(source: impl Read) -> Result<Summary, BackupError> {
+    read(source, |_| Ok(()), |_| Ok(())).map(|(summary, _)| summary)
+}
+
+/// As [`check`]. `admit` and `take` see the manifest and the items before their checksums are compared.
+pub(super) fn read<E: From<BackupError>>(
+    source: impl Read,
+    admit: impl FnOnce(&Manifest) -> Result<(), E>,
+    take: impl FnMut(Item) -> Result<(), BackupError>,
+) -> Result<(Summary, Signed), E> {
+    let (admitted, bytes) = decompressed(source, |plain| {
+        let mut archive = tar::Archive::new(plain);
+        let mut members = Members::of(&mut archive)?;
+        let manifest = members.manifest()?;
+        if let Err(refused) = admit(&manifest) {
+            return Ok(Err(refused));
+        }
+        let (totals, signed) = members.content(&manifest, take)?;
+        // The decoder compares its own checksum at the end.
+        let mut padding = Vec::new();
+        archive.into_inner().take(SMALL_BYTES_MAX).read_to_end(&mut padding)?;
+        if padding.len() as u64 == SMALL_BYTES_MAX || padding.iter().any(|byte| *byte != 0) {
+            return Err(damaged("data follows its last member"));
+        }
+        Ok(Ok((manifest, totals, signed)))
+    })?;
+    admitted.map(|(manifest, totals, signed)| (Summary { manifest, totals, bytes }, signed))
+}
+
+/// Runs `work` on the decompressed stream, and tells failures of the source from faults of its content.
+fn decompressed<T>(
+    source: impl Read,
+    work: impl FnOnce(&mut dyn Read) -> Result<T, BackupError>,
+) -> Result<(T, u64), BackupError> {
+    let mut source = Source { inner: source, bytes: 0, failure: None };
+    let mut magic = Vec::new();
+    let done =
+        source.by_ref().take(2).read_to_end(&mut magic).map_err(BackupError::from).and_then(|_| match magic[..] {
+            [] => Err(BackupError::Foreign("the file is empty")),
+            [0x1f] | [0x1f, 0x8b] => {
+                work(&mut MultiGzDecoder::new(BufReader::with_capacity(BUFFER_BYTES, magic.chain(&mut source))))
+            }
+            _ => Err(BackupError::Foreign("it does not begin as a gzip file")),
+        });
+    match (done, source.failure) {
+        (_, Some(failure)) => Err(failure.into()),
+        (Err(BackupError::Io(error)), _) if error.kind() == ErrorKind::UnexpectedEof => {
+            Err(BackupError::Cut(source.bytes))
+        }
+        // The libraries' messages quote bytes of the file.
+        (Err(BackupError::Io(_)), _) => Err(damaged("its gzip or tar framing is invalid")),
+        (done, _) => Ok((done?, source.bytes)),
+    }
+}
+
+struct Source<R> {
+    inner: R,
+    bytes: u64,
+    failure: Option<io::Error>,
+}
+
+impl<R: Read> Read for Source<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.inner.read(buffer) {
+                Ok(read) => {
+                    self.bytes += read as u64;
+                    return Ok(read);
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(self.failure.insert(error).kind().into()),
+            }
+        }
+    }
+}
+
+struct Members<'a, R: Read> {
+    entries: tar::Entries<'a, R>,
+    /// Of the member that was read last.
+    content: Vec<u8>,
+    /// Over the lines that `SHA256SUMS` must have for the members so far.
+    sums: Sha256,
+}
+
+/// The fields of the manifest that every layout keeps.
+#[derive(Deserialize)]
+struct Versions {
+    keyward_backup: u32,
+    release: String,
+    format: u32,
+}
+
+impl<'a, R: Read> Members<'a, R> {
+    fn of(archive: &'a mut tar::Archive<R>) -> io::Result<Self> {
+        // Raw: the library would read extended headers of any size into memory.
+        Ok(Self { entries: archive.entries()?.raw(true), content: Vec::new(), sums: Sha256::new() })
+    }
+
+    /// Reads the next member and returns its name.
+    fn next(&mut self, bytes_max: u64) -> Result<String, BackupError> {
+        let mut entry = self.entries.next().ok_or_else(|| damaged("its last members are missing"))??;
+        let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        self.content.clear();
+        // One that is too large counts as empty, and fails the comparisons.
+        if entry.size() <= bytes_max {
+            entry.read_to_end(&mut self.content)?;
+        }
+        self.sums.update(sum_line(&name, &self.content));
+        Ok(name)
+    }
+
+    fn manifest(&mut self) -> Result<Manifest, BackupError> {
+        if self.next(SMALL_BYTES_MAX)? != MANIFEST {
+            return Err(BackupError::Foreign("its first member is not meta.json"));
+        }
+        let unreadable = |_| damaged("meta.json cannot be read");
+        let document: serde_json::Value = serde_json::from_slice(&self.content).map_err(unreadable)?;
+        if document.get("ConfigurationIndex").is_some() {
+            return Err(BackupError::Foreign("it is a snapshot of Vault or OpenBao"));
+        }
+        let versions = Versions::deserialize(&document).map_err(unreadable)?;
+        if versions.keyward_backup > LAYOUT || versions.format > build::FORMAT {
+            return Err(BackupError::Newer(versions.release.escape_default().take(64).collect()));
+        }
+        Manifest::deserialize(&document).map_err(unreadable)
+    }
+
+    /// Reads everything after the manifest.
+    fn content(
+        &mut self,
+        manifest: &Manifest,
+        mut take: impl FnMut(Item) -> Result<(), BackupError>,
+    ) -> Result<(Totals, Signed), BackupError> {
+        let mut tally = Tally::default();
+        for expected in (1..).map(part_name) {
+            match self.next(MEMBER_BYTES_MAX)? {
+                name if name == TOTALS => break,
+                name if name == expected && !self.content.is_empty() => {}
+                _ => return Err(damaged(format!("{expected} is missing or too large"))),
+            }
+            let mut rest = self.content.as_slice();
+            while !rest.is_empty() {
+                let item;
+                (item, rest) =
+                    postcard::take_from_bytes(rest).map_err(|_| damaged(format!("{expected} cannot be decoded")))?;
+                tally.add(&item);
+                take(item)?;
+            }
+        }
+        let totals = serde_json::from_slice::<Totals>(&self.content).ok();
+        let digest: [u8; 32] = self.sums.clone().finalize().into();
+        if self.next(MEMBER_BYTES_MAX)? != SUMS || Sha256::digest(&self.content)[..] != digest {
+            return Err(damaged("its content does not match SHA256SUMS"));
+        }
+        if totals != Some(tally.totals) || hex::encode(tally.sum.to_bytes()) != manifest.sum {
+            return Err(damaged("its rows do not add up to its totals and state sum"));
+        }
+        let is_signature = self.next(SMALL_BYTES_MAX)? == SIGNATURE;
+        let signature = self.content.as_slice().try_into().ok().filter(|_| is_signature);
+        Ok((tally.totals, Signed { digest, signature: signature.ok_or_else(|| damaged("it has no signature"))? }))
+    }
+}
+
+pub(super) fn damaged(what: impl Into<String>) -> BackupError {
+    BackupError::Damaged(what.into())
+}

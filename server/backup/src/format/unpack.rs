@@ -1,0 +1,112 @@
+//! Builds a state database from a backup, and checks it with keys.
+
+use std::io::Read;
+use std::path::Path;
+
+use keyward_crypto::{Keyring, RootKey};
+use keyward_kv::{SecretRecord, Status};
+use keyward_model::{Row, Secret, StateSum, Table};
+use keyward_state::draft;
+use keyward_state::seal::{self, OpenError, OpenedKeys};
+use keyward_storage::load::Loader;
+use keyward_storage::{Meta, Options, Reader, Store, StoreError};
+
+use super::read::{Signed, damaged, read};
+use super::{BackupError, Item, Manifest, Summary};
+use keyward_node::files;
+
+/// The page cache of each connection, in KiB. Rows come and are read in the order of their keys.
+const CACHE_KIB: u32 = 4096;
+
+/// The state of a backup whose checksums fit. Only [`Unpacked::open`] shows that it is authentic.
+#[derive(Debug)]
+pub struct Unpacked {
+    /// What the backup holds.
+    pub summary: Summary,
+    /// The database.
+    pub store: Store,
+    signed: Signed,
+}
+
+/// Restores a backup into the empty `folder`, checks its signatures, and decrypts every row and version. Starts nothing.
+///
+/// # Errors
+/// Whatever would fail a restore, or a read after it.
+pub fn rehearse(source: impl Read, folder: &Path, root: &RootKey) -> Result<Summary, BackupError> {
+    let unpacked = Unpacked::new(source, folder, |_| Ok::<_, BackupError>(()))?;
+    let (keys, reader) = (unpacked.open(root)?, unpacked.store.reader()?);
+    reader.each_row(|table, row| decrypt(&keys.keyring, &reader, table, &row))?;
+    Ok(unpacked.summary)
+}
+
+impl Unpacked {
+    /// Unpacks a backup into the empty `folder`, unless `admit` refuses its manifest. The caller removes the folder.
+    ///
+    /// # Errors
+    /// As [`check`](super::check); the folder cannot be written; what `admit` returns.
+    pub fn new<E: From<BackupError>>(
+        source: impl Read,
+        folder: &Path,
+        admit: impl FnOnce(&Manifest) -> Result<(), E>,
+    ) -> Result<Self, E> {
+        let options = Options { writer_cache_kib: CACHE_KIB, reader_cache_kib: CACHE_KIB, ..Options::default() };
+        files::make_folder(folder).map_err(BackupError::from)?;
+        let mut loader = Loader::create(folder, &options).map_err(BackupError::from)?;
+        let (summary, signed) = read(source, admit, |item| match item {
+            Item::Row(table, row) => loader.row(table, &row).map_err(refused),
+            Item::Version(id, blob) => loader.version(id, &blob).map_err(refused),
+        })?;
+        let Manifest { sum, signature, last_version, newest, .. } = &summary.manifest;
+        let (sum, signature) = (StateSum::from_bytes(from_hex(sum)?), from_hex(signature)?);
+        loader
+            .finish(&Meta { applied: None, sum, signature, last_version: *last_version }, *newest)
+            .map_err(refused)?;
+        Ok(Self { summary, store: Store::open(folder, &options).map_err(BackupError::from)?, signed })
+    }
+
+    /// Opens the keyring as an unseal does, which compares all rows with the signed sum, and checks the file's signature.
+    ///
+    /// # Errors
+    /// [`BackupError::WrongKey`], [`BackupError::Tampered`].
+    pub fn open(&self, root: &RootKey) -> Result<OpenedKeys, BackupError> {
+        let root = RootKey::from_secret(Secret::new(*root.expose()));
+        let opened = seal::open_with(&self.store.reader()?, root).map_err(|error| match error {
+            OpenError::Tampered => BackupError::Tampered,
+            OpenError::Keyring(_) => self.summary.manifest.wrong_key(),
+            _ => damaged("it has no readable keyring"),
+        })?;
+        let Signed { digest, signature } = &self.signed;
+        if opened.keyring.verify_backup(digest, signature) { Ok(opened) } else { Err(BackupError::Tampered) }
+    }
+}
+
+/// Decrypts a row and, if it is a secret, its versions.
+fn decrypt(keyring: &Keyring, reader: &Reader, table: Table, row: &Row) -> Result<(), BackupError> {
+    let unreadable = || damaged(format!("a row of table `{}` does not decrypt", table.name()));
+    let opened = draft::open(keyring, table, row).map_err(|_| unreadable())?;
+    if table != Table::Secrets {
+        return Ok(());
+    }
+    let record = SecretRecord::decode(opened.body.expose()).map_err(|_| unreadable())?;
+    for version in record.versions.iter().filter(|version| version.status != Status::Destroyed) {
+        let (id, number) = (record.id, version.number);
+        let blob = reader.version(version.blob)?;
+        #[expect(clippy::disallowed_methods, reason = "an offline check with the root key, which drops the value")]
+        if blob.is_none_or(|blob| keyring.open_version(id, number, &blob.wrapped, &blob.payload).is_err()) {
+            return Err(damaged(format!("version {number} of the secret with id {} does not decrypt", id.to_uuid())));
+        }
+    }
+    Ok(())
+}
+
+fn from_hex(text: &str) -> Result<[u8; 32], BackupError> {
+    hex::FromHex::from_hex(text).map_err(|_| damaged("meta.json cannot be read"))
+}
+
+/// A row that the schema forbids is a fault of the file.
+fn refused(error: StoreError) -> BackupError {
+    match error {
+        StoreError::Corrupt { .. } | StoreError::Unexpected { .. } => damaged("it has a row that no server writes"),
+        other => other.into(),
+    }
+}

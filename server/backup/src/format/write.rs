@@ -1,0 +1,112 @@
+//! Writes a backup in one pass over the state.
+
+use std::io::{self, Write};
+
+use keyward_crypto::Keyring;
+use keyward_model::Timestamp;
+use keyward_state::{StateError, seal};
+use keyward_storage::Reader;
+use serde::Serialize;
+use sha2::{Digest as _, Sha256};
+
+use super::gzip::Stored;
+use super::manifest::Tally;
+use super::{BackupError, Item, LAYOUT, MANIFEST, Manifest, SIGNATURE, SUMS, Summary, TOTALS, part_name, sum_line};
+use keyward_node::build;
+
+/// A part ends with the first item that takes it past this size. A tar names the size of a member before its content.
+const PART_BYTES: usize = 1 << 20;
+
+/// Writes the state that `reader` has pinned, whose data is in `format`. `out` is flushed after each part.
+///
+/// # Errors
+/// `out` fails, or the state is damaged. What was written until then is no valid backup.
+pub fn write(
+    reader: &Reader,
+    keyring: &Keyring,
+    format: u32,
+    now: Timestamp,
+    out: impl Write,
+) -> Result<Summary, BackupError> {
+    let (meta, installation) = (reader.meta()?, seal::installation(reader)?.ok_or(StateError::Sealed)?);
+    let manifest = Manifest {
+        keyward_backup: LAYOUT,
+        release: build::VERSION.to_owned(),
+        format,
+        created: now,
+        domain: installation.domain,
+        cluster: installation.cluster,
+        index: meta.applied.map_or(0, |at| at.index),
+        seals: seal::records(reader)?,
+        sum: hex::encode(meta.sum.to_bytes()),
+        signature: hex::encode(meta.signature),
+        last_version: meta.last_version,
+        newest: reader.newest()?,
+    };
+    let mut archive = Archive {
+        tar: tar::Builder::new(Stored::new(out)?),
+        now,
+        sums: String::new(),
+        part: Vec::new(),
+        parts: 0,
+        tally: Tally::default(),
+    };
+    archive.document(MANIFEST, &manifest)?;
+    reader.each_row(|table, row| archive.item(&Item::Row(table, row)))?;
+    if archive.tally.sum != meta.sum || !keyring.verify_sum(meta.sum, &meta.signature) {
+        return Err(BackupError::Unsound);
+    }
+    reader.each_version(|id, blob| archive.item(&Item::Version(id, blob)))?;
+    archive.end_part()?;
+    let totals = archive.tally.totals;
+    archive.document(TOTALS, &totals)?;
+    let sums = std::mem::take(&mut archive.sums);
+    archive.member(SUMS, sums.as_bytes())?;
+    archive.member(SIGNATURE, &keyring.sign_backup(&Sha256::digest(&sums).into()))?;
+    let bytes = archive.tar.into_inner()?.finish()?;
+    Ok(Summary { manifest, totals, bytes })
+}
+
+struct Archive<W: Write> {
+    tar: tar::Builder<Stored<W>>,
+    now: Timestamp,
+    sums: String,
+    part: Vec<u8>,
+    parts: u64,
+    tally: Tally,
+}
+
+impl<W: Write> Archive<W> {
+    fn item(&mut self, item: &Item) -> Result<(), BackupError> {
+        if self.part.len() >= PART_BYTES {
+            self.end_part()?;
+        }
+        self.tally.add(item);
+        postcard::to_io(item, &mut self.part).map_err(io::Error::other)?;
+        Ok(())
+    }
+
+    fn end_part(&mut self) -> io::Result<()> {
+        let mut part = std::mem::take(&mut self.part);
+        self.parts += 1;
+        self.member(&part_name(self.parts), &part)?;
+        part.clear();
+        self.part = part;
+        self.tar.get_mut().flush()
+    }
+
+    fn document(&mut self, name: &str, document: &impl Serialize) -> io::Result<()> {
+        self.member(name, &serde_json::to_vec_pretty(document)?)
+    }
+
+    fn member(&mut self, name: &str, content: &[u8]) -> io::Result<()> {
+        let mut header = tar::Header::new_ustar();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(u64::try_from(self.now.seconds()).unwrap_or_default());
+        self.sums += &sum_line(name, content);
+        self.tar.append_data(&mut header, name, content)
+    }
+}

@@ -1,0 +1,110 @@
+//! Restores: the whole state (`state`) or some secrets (`secrets`), from a backup that was received and checked (`staging`).
+
+pub mod staging;
+
+pub mod state;
+
+mod secrets;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, Told};
+use keyward_core::runtime::pause::Restored;
+use keyward_model::SecretBytes;
+use keyward_model::event::EventKind;
+use keyward_storage::StoreError;
+use keyward_wire::answer::Answer;
+use serde_json::json;
+
+use self::state::Target;
+use crate::format::{BackupError, KEY_HEADER};
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "sys.restore",
+        at: "restore",
+        guard: Guard::Nothing,
+        act: Act::Later(|context, _| Box::pin(state::restore(context, Target::Uninitialised))),
+        ..STATE
+    },
+    Endpoint {
+        name: "sys.restore.check",
+        at: "restore/check",
+        guard: Guard::Nothing,
+        changes: false,
+        told: Told::system("restore"),
+        act: Act::Later(|context, _| Box::pin(state::check(context))),
+        ..STATE
+    },
+    Endpoint {
+        name: "sys.snapshot.restore",
+        at: "storage/raft/snapshot",
+        act: Act::Later(|context, _| Box::pin(state::restore(context, Target::SameKeys))),
+        ..STATE
+    },
+    Endpoint {
+        name: "sys.snapshot.force",
+        at: "storage/raft/snapshot-force",
+        act: Act::Later(|context, _| Box::pin(state::restore(context, Target::AnyKeys))),
+        ..STATE
+    },
+    Endpoint {
+        name: "sys.restore.secrets",
+        at: "restore/secrets",
+        told: Told { object: Some("secrets"), ..STATE.told },
+        act: Act::Later(|context, _| Box::pin(secrets::restore(context))),
+        ..Endpoint::WRITE
+    },
+    Endpoint {
+        name: "sys.resume",
+        at: "resume",
+        told: Told::config("resume"),
+        act: Act::Later(|context, _| Box::pin(resume(context))),
+        ..Endpoint::WRITE
+    },
+];
+
+/// A restore of this node's whole state.
+const STATE: Endpoint = Endpoint {
+    runs: Runs::ThisNode,
+    told: Told { object: Some("installation"), ..Told::new(EventKind::SysConfig, "restore", "system") },
+    ..Endpoint::WRITE
+};
+
+async fn resume(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let Some(restored) = Restored::load(context.reader())?.filter(|restored| restored.paused) else {
+        return Ok(Answer::data(&json!({ "was_paused": false })));
+    };
+    let resumed = Restored { paused: false, ..restored };
+    context.write_answer(|draft| resumed.put(draft), |()| Ok(Answer::data(&json!({ "was_paused": true })))).await
+}
+
+/// The keys that the request brings for the backup.
+fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {
+    let lists = context.request.headers.get_all(KEY_HEADER).iter().map(|list| list.to_str().unwrap_or("?"));
+    let keys = lists.flat_map(|list| list.split(',')).map(|key| keyward_cluster::seal_keys::decoded(key.trim()));
+    keys.collect::<Result<_, _>>()
+        .map_err(|_| Refusal::malformed("Keyward-Backup-Key takes keys in hex or base64, separated by commas"))
+}
+
+/// Refuses a request without a backup, or with unknown parameters: a misspelt `dry_run` or `revoke_tokens` must not pass.
+fn check_request(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
+    context.request.upload.as_ref().ok_or(BackupError::Foreign("the request has no body"))?;
+    if context.params.names().iter().all(|name| known.contains(&&**name)) {
+        return Ok(());
+    }
+    Err(Refusal::malformed(format!("unknown parameter; this path takes {}", known.join(" and "))))
+}
+
+impl From<BackupError> for Refusal {
+    fn from(error: BackupError) -> Self {
+        let text = format!("{error}\nnothing was changed");
+        match error {
+            BackupError::Io(_) | BackupError::Store(StoreError::DiskFull | StoreError::Io { .. }) => {
+                Self::Unavailable(text.into())
+            }
+            _ => Self::malformed(text),
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Brings back one secret or one folder from a backup. Each secret is decided, written and recorded like a copy by the caller.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::app::App;
+use keyward_core::tables::mounts::{Mount, MountTable};
+use keyward_crypto::RootKey;
+use keyward_model::Table;
+use keyward_secrets::engines::{kv1, kv2};
+use keyward_secrets::store::{BackupMount, RestoreReport, SecretStore, canonical_folder};
+use keyward_wire::answer::Answer;
+use serde_json::json;
+
+use super::staging::Staging;
+use crate::format::{BackupError, Manifest, Unpacked};
+
+/// `sys/restore/secrets`.
+pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
+    super::check_request(context, &["path", "dry_run"])?;
+    let path =
+        context.params.string("path")?.ok_or_else(|| Refusal::malformed("`path` must name a secret or a folder"))?;
+    let dry_run = context.params.bool("dry_run")?.unwrap_or(false);
+    let destination = destination(context, &path);
+    // A caller without any right in a mount must not learn whether it exists, here or in the backup.
+    let first_segment = path.trim_matches('/').split('/').next().unwrap_or_default();
+    let mount_path = destination.as_ref().map_or_else(|_| format!("{first_segment}/"), |(mount, _)| mount.path.clone());
+    let may_know = context.rights()?.reach(&mount_path);
+    if may_know && let Err(refusal) = destination {
+        return Err(refusal);
+    }
+    let given = super::keys(context)?;
+    let admit = move |app: &App, manifest: &Manifest| {
+        if given.is_empty() && app.barrier.keyring()?.domain() != manifest.domain {
+            return Err(Refusal::malformed(format!(
+                "the backup is of another cluster; nothing was changed\n\
+                 to take secrets from it nevertheless, give {} of that cluster with -key-file",
+                manifest.opened_by()
+            )));
+        }
+        Ok((!given.is_empty()).then(|| manifest.root_key(&given)).transpose()?)
+    };
+    let open = |app: &App, unpacked: Unpacked, root: Option<RootKey>| {
+        // The root key of a cluster outlives all its seals.
+        let present = app.barrier.keyring()?;
+        Ok((unpacked.open(root.as_ref().unwrap_or(&present.root))?, unpacked))
+    };
+    let staging = Staging::take(&context.worker.app).await?;
+    let (keys, unpacked) = staging.receive(context, admit, open).await?;
+    let keyring = &keys.keyring;
+    let (reader, created) = (&unpacked.store.reader().map_err(BackupError::from)?, unpacked.summary.manifest.created);
+
+    // A fault of the backup must not count as damage of this node.
+    let mounts = MountTable::load(keyring, reader, &context.worker.app)
+        .map_err(|_| Refusal::malformed("a row of the backup does not decrypt; use another backup"))?;
+    let is_root = context.session()?.token.is_root();
+    let nothing = || {
+        absent(if is_root {
+            "no secret at or below this path"
+        } else {
+            "no secret at or below this path that the token may read"
+        })
+    };
+    let found = destination.and_then(|(mount, top)| Ok((in_backup(&mounts, &mount)?.id, mount, top)));
+    let (id, mount, top) = found.map_err(|refusal| if may_know { refusal } else { nothing() })?;
+
+    context.record_first().await?;
+    let backup = BackupMount { reader, keyring, created, id };
+    let RestoreReport { counts, secrets } =
+        SecretStore::restore(context.authorizer()?, &backup, &mount, (&top, path.ends_with('/')), dry_run).await?;
+    if counts.is_empty() {
+        return Err(nothing());
+    }
+    let mut answer =
+        Answer::data(&json!({ "as_of": created.rfc3339(), "dry_run": dry_run, "counts": counts, "secrets": secrets }));
+    if !is_root {
+        answer.warn("secrets to which this token has no right are neither restored nor counted".into());
+    }
+    Ok(answer)
+}
+
+fn absent(what: &str) -> Refusal {
+    Refusal::AbsentBecause(format!("the backup has {what}; nothing was changed").into())
+}
+
+/// The mount in the backup that has the id of `mount`, or else its path.
+fn in_backup<'m>(mounts: &'m MountTable, mount: &Mount) -> Result<&'m Mount, Refusal> {
+    let earlier = mounts.iter().find(|earlier| earlier.id == mount.id).or_else(|| mounts.get(&mount.path));
+    let earlier =
+        earlier.filter(|earlier| table_of(earlier).is_some()).ok_or_else(|| absent("no KV mount at this path"))?;
+    if table_of(earlier) == table_of(mount) { Ok(earlier) } else { Err(absent("another version of KV at this mount")) }
+}
+
+/// The mount of `path`, and the path below it without a slash at its end.
+fn destination(context: &Context<'_>, path: &str) -> Result<(Arc<Mount>, String), Refusal> {
+    let (tables, folder) = (context.worker.tables()?, format!("{}/", path.trim_matches('/')));
+    let found = tables
+        .mounts
+        .resolve(&folder)
+        .and_then(|(mount, below)| table_of(mount).and(Some((Arc::clone(mount), canonical_folder(below)?.to_owned()))));
+    found.ok_or_else(|| {
+        Refusal::malformed(
+            "this path is not below a KV mount of this cluster; nothing was changed\n\
+             if the mount was disabled, enable it again first: keyward secrets enable -path=MOUNT kv-v2",
+        )
+    })
+}
+
+fn table_of(mount: &Mount) -> Option<Table> {
+    let is_kv = [kv2::KIND, kv1::KIND, kv1::GENERIC.kind].contains(&&*mount.kind);
+    mount.engine.filter(|_| is_kv)?.names()
+}

@@ -1,0 +1,270 @@
+//! Replaces the whole state of a node by that of a backup.
+//!
+//! Nothing changes until the backup is unpacked and checked. Then a marker file is written, and the database is installed in one
+//! atomic step. The rest is done by `cluster::restore` once the node is unsealed, also after a crash.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use keyward_cluster::founding;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::pipeline::context::Context;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::RootKey;
+use keyward_model::{Id, Secret, SecretBytes};
+use keyward_node::key_file;
+use keyward_peers::recovery::{Recovery, Restore};
+use keyward_peers::rows;
+use keyward_state::error::storage;
+use keyward_state::seal::{self, KEY_FILE, OpenedKeys, Seals};
+use keyward_wire::answer::Answer;
+use serde_json::json;
+
+use super::staging::Staging;
+use crate::format::{Manifest, Summary, Unpacked};
+
+/// Log entries that are skipped, so that the restored state lies beyond whatever is still being written.
+const INDEX_GAP: u64 = 1_000_000;
+/// How long the answer waits for the node to serve, and how often it looks.
+const FINISH_MAX: Duration = Duration::from_secs(600);
+const FINISH_LOOK: Duration = Duration::from_millis(20);
+
+/// What a restore may replace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    /// A node without data.
+    Uninitialised,
+    /// A single node whose root key opens the backup.
+    SameKeys,
+    /// Any single node.
+    AnyKeys,
+}
+
+/// What opened a seal of the backup.
+struct Opener {
+    root: RootKey,
+    /// The key, if it is that of a node's key file.
+    key_file: Option<Secret<[u8; 32]>>,
+}
+
+/// A database that is ready to be installed.
+struct Prepared {
+    summary: Summary,
+    /// `None` if people unseal it afterwards.
+    keys: Option<OpenedKeys>,
+    /// Whether the node unseals by a key file that did not open the backup.
+    other_key_file: bool,
+}
+
+/// `sys/restore/check`: whether this node would take the backup with this manifest, and whether its own key file opens it.
+pub(super) async fn check(context: &Context<'_>) -> Result<Answer, Refusal> {
+    demand_target(context.worker, Target::Uninitialised)?;
+    let manifest: Manifest = serde_json::from_slice(&context.request.body)
+        .map_err(|_| Refusal::malformed("the body must be the meta.json of a backup"))?;
+    let app = Arc::clone(&context.worker.app);
+    let opener = tokio::task::spawn_blocking(move || opener(&app, &manifest, &[])).await;
+    let opener = opener.map_err(|error| Refusal::internal(error.to_string()))??;
+    Ok(Answer::bare(200, &json!({ "key_file_opens": opener.is_some() })))
+}
+
+/// Restores the backup in the request's body.
+pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Answer, Refusal> {
+    let (worker, app) = (context.worker, &context.worker.app);
+    demand_target(worker, target)?;
+    super::check_request(context, &["revoke_tokens", "unseal_later"])?;
+    let revoke_tokens = context.params.bool("revoke_tokens")?.unwrap_or(false);
+    // Vault's clients send no keys with a forced restore, and unseal afterwards.
+    let unseal_later = target == Target::AnyKeys || context.params.bool("unseal_later")?.unwrap_or(false);
+    let given = super::keys(context)?;
+    let brings_keys = !given.is_empty();
+    let admit = move |app: &App, manifest: &Manifest| {
+        if target != Target::Uninitialised && app.barrier.keyring()?.domain() == manifest.domain {
+            return Ok(None);
+        }
+        if target == Target::SameKeys {
+            return Err(needs_force(manifest));
+        }
+        match opener(app, manifest, &given)? {
+            None if !unseal_later => Err(manifest.wrong_key().into()),
+            opener => Ok(opener),
+        }
+    };
+    let staging = Staging::take(app).await?;
+    let Prepared { summary, keys, other_key_file } = staging.receive(context, admit, prepare).await?;
+
+    let restore = Restore { backup: summary.manifest.created, revoke_tokens, sealed: keys.is_none() };
+    let cluster = install(context, target, &staging, &summary.manifest, restore, keys).await?;
+    if !restore.sealed {
+        until_finished(app).await?;
+    }
+    if target != Target::Uninitialised {
+        return Ok(Answer::no_content());
+    }
+    let mut body = json!({ "cluster_id": cluster.to_uuid(), "sealed": restore.sealed, "paused": true });
+    if other_key_file {
+        body["new_key_file"] = json!(app.config.key_file().to_string_lossy());
+    }
+    // Keys that open a seal would also generate a root token.
+    if revoke_tokens && brings_keys {
+        let root_token = token::fresh(app.barrier.entropy());
+        context.note(|facts| facts.object = Some("root token"));
+        context.write_piece(|draft| token::put_root_token(draft, &root_token, false)).await?;
+        body["root_token"] = json!(root_token.expose());
+    }
+    Ok(Answer::bare(200, &body))
+}
+
+pub fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
+    if target == Target::Uninitialised && seal::installation(worker.reader())?.is_some() {
+        return Err(Refusal::malformed(
+            "this node is already initialized; nothing was changed\n\
+             restore into a node with an empty data folder, or bring back single secrets with `keyward operator restore -path=PATH`\n\
+             to replace all data of a single node: `keyward operator raft snapshot restore FILE`",
+        ));
+    }
+    // WHY not `is_alone`: that is false while a single node changes its own address. A node that was let in has a row first.
+    let (node, own) = (worker.app.barrier.node(), worker.app.cluster.number());
+    let others_are_let_in = rows::nodes(worker.reader())?.iter().any(|(number, _)| *number != own);
+    if others_are_let_in || !node.members().iter().map(|member| member.node).eq([own]) {
+        return Err(Refusal::malformed(
+            "this node is one of several, and a whole backup is restored into a single node; nothing was changed\n\
+             start a node with an empty data folder, run `keyward operator restore` there, and let new nodes join it; \
+             or bring back single secrets with `keyward operator restore -path=PATH`",
+        ));
+    }
+    if !node.leadership().borrow().leads {
+        return Err(Refusal::Unavailable("this node does not lead yet; nothing was changed".into()));
+    }
+    Ok(())
+}
+
+fn needs_force(manifest: &Manifest) -> Refusal {
+    Refusal::malformed(format!(
+        "the backup is of another cluster; nothing was changed\n\
+         to replace this node's data and seal by it, restore with -force (snapshot-force); the node then needs {} of that backup",
+        manifest.opened_by()
+    ))
+}
+
+/// Opens a seal of the backup with the `given` keys, which must fit, or else with this node's key file, if that fits.
+fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Option<Opener>, Refusal> {
+    let by_key_files = manifest.seals.iter().any(seal::restore::is_of_a_node);
+    let configured = app.config.seal.kind.name();
+    if by_key_files && !manifest.seals.iter().any(|record| record.name().as_str() == configured) {
+        return Err(Refusal::malformed(
+            "the nodes of this backup unseal themselves by a key file: start this one with seal.kind = \"key_file\", too",
+        ));
+    }
+    let open = |records: &[_], keys: &[SecretBytes]| {
+        let (root, record) = seal::restore::root_key(records, manifest.domain, keys)?;
+        let key = keys.first().filter(|_| seal::restore::is_of_a_node(record));
+        Some(Opener { root, key_file: key.and_then(|key| key.expose().as_slice().try_into().ok()).map(Secret::new) })
+    };
+    let own = if by_key_files { key_file::read(&app.config.key_file()).map_err(unusable)? } else { None };
+    if !given.is_empty() {
+        return Ok(Some(open(&manifest.seals, given).ok_or_else(|| manifest.wrong_key())?));
+    }
+    let files: Vec<_> = manifest.seals.iter().filter(|record| record.kind == KEY_FILE).cloned().collect();
+    Ok(own.and_then(|key| open(&files, &[SecretBytes::new(key.expose().to_vec())])))
+}
+
+/// Checks the signatures where a key is at hand, and gives the database the seals by which this node will start.
+fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prepared, Refusal> {
+    let (manifest, entropy) = (&unpacked.summary.manifest, app.barrier.entropy());
+    let present = app.barrier.keyring().ok().filter(|keys| keys.domain() == manifest.domain);
+    if let Some(present) = present {
+        // The present seals stay: those of the backup may have been replaced for a reason, and their keys discarded.
+        let (keys, seals) = (unpacked.open(&present.root)?, Seals::load(&app.store.reader().map_err(storage)?)?);
+        if seals.has_rollout() {
+            return Err(Refusal::malformed(
+                "a change of the key file is unfinished; nothing was changed\n\
+                 finish it first: `keyward operator seals list` and the server's log say what it waits for",
+            ));
+        }
+        seal::restore::keep(&unpacked.store, &keys.keyring, &seals)?;
+        return Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file: false });
+    }
+    let by_key_files = manifest.seals.iter().any(seal::restore::is_of_a_node);
+    let Some(Opener { root, key_file: given }) = opener else {
+        if manifest.seals.iter().all(seal::restore::is_of_a_node) {
+            return Err(Refusal::malformed(
+                "only a key file of the cluster that made it opens this backup, and this node has another; nothing was changed\n\
+                 start a node with an empty data folder and run `keyward operator restore -key-file=KEY` there",
+            ));
+        }
+        if by_key_files {
+            key_file::ensure(&app.config, entropy).map_err(unusable)?;
+        }
+        return Ok(Prepared { summary: unpacked.summary, keys: None, other_key_file: by_key_files });
+    };
+    let (keys, mut other_key_file) = (unpacked.open(&root)?, false);
+    if by_key_files {
+        let own = key_file::ensure_as(&app.config, given.as_ref(), entropy).map_err(unusable)?;
+        other_key_file = given.as_ref().is_none_or(|given| given.expose() != own.expose());
+        // The key in the operator's safe must open later backups, too.
+        let files = [own].into_iter().chain(given.filter(|_| other_key_file));
+        let seals =
+            seal::restore::adopted(&manifest.seals, (&root, manifest.domain), app.cluster.node(), files, entropy)?;
+        seal::restore::replace(&unpacked.store, &keys.keyring, &seals)?;
+    }
+    Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file })
+}
+
+/// The step that cannot be taken back. Returns the new id of the cluster.
+async fn install(
+    context: &Context<'_>,
+    target: Target,
+    staging: &Staging,
+    manifest: &Manifest,
+    restore: Restore,
+    keys: Option<OpenedKeys>,
+) -> Result<Id, Refusal> {
+    let app = &context.worker.app;
+    if target == Target::Uninitialised {
+        founding::claim(app).await?;
+    }
+    // No init, unseal, rotation or first join token comes in between.
+    let _turns = (app.rotating.lock().await, app.cluster.changing.lock().await);
+    demand_target(context.worker, target)?;
+    if (target != Target::Uninitialised && app.barrier.is_sealed()) || (target == Target::SameKeys && keys.is_none()) {
+        return Err(Refusal::Sealed);
+    }
+    context.record_first().await?;
+    let status = app.barrier.node().status();
+    let index = status.last_log_index.unwrap_or(0).max(manifest.index.min(u64::MAX >> 2)) + INDEX_GAP;
+    let cluster = Id::random(app.barrier.entropy());
+    let recovery = Recovery::begin(cluster, app.barrier.now(), (index, status.term)).restoring(restore);
+    app.cluster.begin_recovery(recovery).map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
+    app.seal();
+    if let Err(error) = app.barrier.node().restore(staging.file(), index).await {
+        let text =
+            format!("the backup could not be installed: {error}; start the node again, and see `keyward status`");
+        app.fail(&text);
+        return Err(Refusal::Unavailable(text.into()));
+    }
+    tracing::warn!(of = %manifest.cluster, index = manifest.index, made = %manifest.created.rfc3339(), "a backup was installed");
+    if let Some(keys) = keys {
+        app.barrier.unseal(keys, &app.store)?;
+    }
+    Ok(cluster)
+}
+
+async fn until_finished(app: &App) -> Result<(), Refusal> {
+    let began = Instant::now();
+    app.cluster.nudge();
+    while app.cluster.is_recovering() {
+        if began.elapsed() > FINISH_MAX {
+            return Err(Refusal::Unavailable(
+                "the backup is installed, but the node does not serve yet; see its log".into(),
+            ));
+        }
+        tokio::time::sleep(FINISH_LOOK).await;
+    }
+    Ok(())
+}
+
+fn unusable(error: impl std::fmt::Display) -> Refusal {
+    Refusal::malformed(error.to_string())
+}

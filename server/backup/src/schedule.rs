@@ -1,0 +1,157 @@
+//! Scheduled backups. In each period the leader stores one backup, and then removes those that retention no longer keeps.
+//!
+//! The replicated status says when a backup is due. A leader may die between storing a backup and noting it, so its successor
+//! first looks at the destination.
+
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::job::{On, Stop, repeat};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_node::config::Location;
+use tokio::sync::oneshot;
+
+use crate::create;
+use crate::destination::{Destination, Name};
+use crate::status::{BackupStatus, Failure, Taken, period_end};
+
+/// The pause after a failure doubles from the first to the longest one, and never exceeds the interval.
+const RETRY_FIRST: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+/// What a backup on the disk of the data leaves free, beside the reserve for writes.
+const MARGIN_BYTES: u64 = 256 << 20;
+
+/// Follows the schedule, if there is one, until the server stops.
+pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
+    let Some(location) = worker.app.config.backup.destination.clone() else { return };
+    let longest = RETRY_MAX.min(Duration::from_secs(worker.app.config.backup.interval_s.into()));
+    let (mut pause, mut not_before) = (Duration::ZERO, Instant::now());
+    let paced = async |worker: &Worker| {
+        if Instant::now() < not_before {
+            return Ok(());
+        }
+        let done = turn(worker, &location).await;
+        pause = if matches!(done, Ok(true)) { Duration::ZERO } else { (pause * 2).max(RETRY_FIRST).min(longest) };
+        not_before = Instant::now() + pause;
+        done.map(drop)
+    };
+    repeat(worker, stop, "backup", (On::ResumedLeader, keyward_core::runtime::job::EVERY), paced).await;
+}
+
+/// Makes a backup if one is due. Returns false if that failed.
+async fn turn(worker: &Worker, location: &Location) -> Result<bool, Refusal> {
+    let app = &worker.app;
+    let Some(term) = app.barrier.node().settled_term() else { return Ok(true) };
+    let (status, now) = (BackupStatus::load(worker.reader())?, app.barrier.now());
+    if status.next(&app.config.backup, now) != Some(now) {
+        return Ok(true);
+    }
+    let mut facts = Facts::of_server(&app.barrier);
+    facts.set(EventKind::SysRead, "administer", "system");
+    facts.object = Some("scheduled backup");
+    worker.record(&facts, EventOutcome::Success, None).await?;
+
+    let attempt = Attempt { app: Arc::clone(app), location: location.clone(), term };
+    let (name, (sender, receiver)) = (Name::new(now, status.cluster, true), oneshot::channel());
+    // Not on the runtime's pool: a destination that hangs must not delay the stop of the server.
+    let thread = std::thread::Builder::new().name("backup-store".into());
+    drop(thread.spawn(move || sender.send(attempt.run(name)).ok()));
+    let (taken, error) = match receiver.await.unwrap_or_else(|_| Err(io::Error::other("no thread could be started"))) {
+        Ok((taken, Ok(()))) => (Some(taken), None),
+        Ok((taken, Err(error))) => (Some(taken), Some(format!("cannot remove old backups from {location}: {error}"))),
+        Err(error) => (None, Some(format!("cannot store a backup in {location}: {error}"))),
+    };
+    if let Some(error) = &error {
+        tracing::error!(%error, "the backup schedule failed");
+    }
+    let note = |status: &mut BackupStatus| {
+        let attempts = status.failure.as_ref().map_or(1, |failure| failure.attempts.saturating_add(1));
+        status.failure = error.clone().map(|error| Failure { time: app.barrier.now(), attempts, error });
+        status.scheduled = taken.clone().or(status.scheduled.take());
+    };
+    if app.barrier.node().settled_term() == Some(term) {
+        BackupStatus::update(worker, note).await?;
+    }
+    Ok(taken.is_some())
+}
+
+/// The blocking part of a turn.
+struct Attempt {
+    app: Arc<App>,
+    location: Location,
+    /// The attempt ends with this term. A restore also begins a new one.
+    term: u64,
+}
+
+impl Attempt {
+    /// Returns the backup of this period, and the result of retention.
+    fn run(&self, new: Name) -> io::Result<(Taken, io::Result<()>)> {
+        let (settings, began) = (&self.app.config.backup, Instant::now());
+        let destination = Destination::open(&self.location, settings, Arc::clone(self.app.barrier.clock()))?;
+        self.check_leader()?;
+        destination.remove_partial(new.cluster)?;
+        let stored = destination.backups()?;
+        let existing = stored.iter().rfind(|(name, _)| {
+            name.is_scheduled_by(new.cluster) && period_end(name.time, settings) == period_end(new.time, settings)
+        });
+        let (name, bytes) = match existing {
+            Some(existing) => *existing,
+            None => (new, destination.put(&new.to_string(), |out| self.write(out))?),
+        };
+        let location = format!("{}{name}", self.location);
+        tracing::info!(%location, bytes, "a scheduled backup is stored");
+        let taken = Taken::new(name.time, bytes, began.elapsed(), Some(location));
+        // Only a backup that this attempt has written is known to be whole.
+        Ok((taken, if existing.is_some() { Ok(()) } else { self.prune(&destination, name, bytes) }))
+    }
+
+    /// Writes a backup, and returns its size.
+    fn write(&self, out: &mut dyn Write) -> io::Result<u64> {
+        let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+        let shares_disk =
+            matches!(&self.location, Location::Folder(folder) if device(folder) == device(&self.app.config.data));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        let mut download = create::stream(&self.app).map_err(|refusal| match refusal {
+            Refusal::Unavailable(why) => io::Error::other(why.to_string()),
+            other => io::Error::other(format!("{other:?}")),
+        })?;
+        let mut bytes = 0;
+        while let Some(part) = runtime.block_on(download.next()).map_err(io::Error::other)? {
+            if shares_disk && !self.app.barrier.node().has_room(MARGIN_BYTES)? {
+                return Err(io::Error::other(
+                    "it would fill the disk of the data folder: free space, or use another disk",
+                ));
+            }
+            out.write_all(&part)?;
+            bytes += part.len() as u64;
+            self.check_leader()?;
+        }
+        Ok(bytes)
+    }
+
+    fn prune(&self, destination: &Destination, new: Name, bytes: u64) -> io::Result<()> {
+        let stored = destination.backups()?;
+        if !stored.contains(&(new, bytes)) {
+            return Err(io::Error::other("the new backup is not listed there with its size"));
+        }
+        for old in new.supersedes(stored.iter().map(|(name, _)| *name), &self.app.config.backup) {
+            self.check_leader()?;
+            destination.remove(&old.to_string())?;
+            tracing::info!(backup = %old, "an old backup is removed");
+        }
+        Ok(())
+    }
+
+    fn check_leader(&self) -> io::Result<()> {
+        let leads = self.app.barrier.node().settled_term() == Some(self.term);
+        if leads { Ok(()) } else { Err(io::Error::other("this node no longer leads")) }
+    }
+}

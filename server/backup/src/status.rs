@@ -1,0 +1,213 @@
+//! The last backup and the last rehearsal. They are replicated, so every node reports the same, and a new leader continues
+//! the schedule. Older releases ignore the row, so it needs no format: a backup before an upgrade leaves the way back open.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::node_call;
+use keyward_core::runtime::node_call::{NodeCall, Told};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::event::EventKind;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_node::config;
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft, seal};
+use keyward_storage::Reader;
+use serde::{Deserialize, Serialize};
+
+/// The row of [`Table::Config`].
+const ROW: &[u8] = b"backups";
+/// How far the clock of an earlier leader may have been ahead, in seconds.
+const AHEAD_MAX_S: i64 = 300;
+
+/// What is known about the backups of a cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BackupStatus {
+    /// The cluster that this is about. A restored cluster has another id, and begins without backups.
+    pub cluster: Id,
+    /// The last backup of the schedule.
+    pub scheduled: Option<Taken>,
+    /// The last backup that was sent to a client.
+    pub manual: Option<Taken>,
+    /// Why the last attempt of the schedule failed, if it did.
+    pub failure: Option<Failure>,
+    /// The last rehearsal.
+    pub rehearsal: Option<Rehearsal>,
+}
+
+/// A finished backup.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Taken {
+    /// When it began.
+    pub time: Timestamp,
+    /// Its size.
+    pub bytes: u64,
+    /// How long it took.
+    pub seconds: f64,
+    /// Its path or URL, if the schedule stored it.
+    pub location: Option<String>,
+}
+
+/// Failed attempts since the last success.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Failure {
+    /// When the last one ended.
+    pub time: Timestamp,
+    /// How many there were.
+    pub attempts: u32,
+    /// The cause of the last one.
+    pub error: String,
+}
+
+/// The result of `keyward operator rehearse`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Rehearsal {
+    /// When it was reported.
+    pub time: Timestamp,
+    /// The path or URL of the backup.
+    pub location: String,
+    /// The number of entries that were verified.
+    pub entries: u64,
+    /// How long it took.
+    pub seconds: f64,
+    /// Why it failed, if it did.
+    pub error: Option<String>,
+}
+
+/// A follower tells the leader of a backup that it sent to a client.
+pub const NOTE: NodeCall = NodeCall {
+    path: "/node/backup-taken",
+    answer: |worker, _, body| {
+        Box::pin(async move {
+            let Ok(taken) = serde_json::from_slice::<Taken>(&body) else { return Told::status(400) };
+            Told::status(if taken.write(worker).await { 204 } else { 503 })
+        })
+    },
+};
+
+impl Taken {
+    /// A backup that began at `time`.
+    pub fn new(time: Timestamp, bytes: u64, took: Duration, location: Option<String>) -> Self {
+        Self { time, bytes, seconds: took.as_millis() as f64 / 1000.0, location }
+    }
+
+    /// Notes this as the last manual backup. A failure is only logged: backups must work while nothing can be written.
+    pub async fn note_manual(self, worker: &Worker) {
+        let leadership = *worker.app.barrier.node().leadership().borrow();
+        let noted = match (leadership.leader, serde_json::to_vec(&self)) {
+            (Some(leader), Ok(body)) if !leadership.leads => {
+                node_call::ask(worker, leader, &NOTE, body.into()).await.is_some_and(|told| told.status == 204)
+            }
+            _ => self.write(worker).await,
+        };
+        if !noted {
+            tracing::warn!("a backup was sent, but could not be noted for status and metrics");
+        }
+    }
+
+    async fn write(&self, worker: &Worker) -> bool {
+        BackupStatus::update(worker, |status| status.manual = Some(self.clone())).await.is_ok()
+    }
+}
+
+impl BackupStatus {
+    /// Reads the status, also on a sealed node.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn load(reader: &Reader) -> Result<Self, Refusal> {
+        let cluster = seal::installation(reader)?.map_or(Id::ZERO, |installation| installation.cluster);
+        let row = reader.row(Table::Config, ROW).map_err(storage)?;
+        Ok(Self::decode(row.as_ref().map(|row| &row.body), cluster))
+    }
+
+    /// Changes the status of `cluster` as part of a command.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn change(draft: &mut Draft<'_>, cluster: Id, change: impl FnOnce(&mut Self)) -> Result<(), Refusal> {
+        let row = draft.get(Table::Config, ROW)?;
+        let mut status = Self::decode(row.as_ref().map(|row| row.body.expose()), cluster);
+        change(&mut status);
+        let body = serde_json::to_vec(&status).map_err(|error| Refusal::internal(error.to_string()))?;
+        Ok(draft.put(Table::Config, ROW, Columns::default(), &body)?)
+    }
+
+    /// Changes the status in a command of the server's own.
+    ///
+    /// # Errors
+    /// Those of [`Worker::write`].
+    pub async fn update(worker: &Worker, change: impl Fn(&mut Self)) -> Result<(), Refusal> {
+        let cluster = Self::load(worker.reader())?.cluster;
+        let mut facts = Facts::of_server(&worker.app.barrier);
+        facts.set(EventKind::SysConfig, "administer", "system");
+        facts.object = Some("backup status");
+        worker.write(&RefCell::new(facts), |draft| Self::change(draft, cluster, &change)).await.map(drop)
+    }
+
+    /// The newest backup of either kind.
+    pub fn last(&self) -> Option<&Taken> {
+        self.scheduled.iter().chain(&self.manual).max_by_key(|taken| taken.time)
+    }
+
+    /// When the next scheduled backup is due, at the earliest `now`; `None` without a schedule.
+    pub fn next(&self, settings: &config::Backup, now: Timestamp) -> Option<Timestamp> {
+        let destination = settings.destination.as_ref()?.to_string();
+        let counts = |last: &&Taken| {
+            let file = last.location.as_ref().and_then(|location| location.strip_prefix(&destination));
+            // A backup from a clock that was far ahead would suspend the schedule for as long.
+            file.is_some_and(|file| !file.contains('/')) && last.time <= now.plus_seconds(AHEAD_MAX_S)
+        };
+        Some(self.scheduled.as_ref().filter(counts).map_or(now, |last| period_end(last.time, settings).max(now)))
+    }
+
+    /// Whether this node has a schedule, and no node has followed it for two intervals.
+    pub fn is_overdue(&self, app: &App) -> bool {
+        let (settings, since) = (&app.config.backup, self.scheduled.as_ref().map_or(app.started, |last| last.time));
+        settings.destination.is_some() && app.barrier.now() > since.plus_seconds(2 * i64::from(settings.interval_s))
+    }
+
+    /// The failure of the schedule, as long as this node has one.
+    pub fn failing(&self, app: &App) -> Option<&Failure> {
+        self.failure.as_ref().filter(|_| app.config.backup.destination.is_some())
+    }
+
+    /// A row that does not parse counts as absent: it must not stop backups.
+    fn decode(body: Option<&Vec<u8>>, cluster: Id) -> Self {
+        let stored = body.and_then(|body| serde_json::from_slice::<Self>(body).ok());
+        let empty = Self { cluster, scheduled: None, manual: None, failure: None, rehearsal: None };
+        stored.filter(|status| status.cluster == cluster).unwrap_or(empty)
+    }
+}
+
+/// The end of the period that contains `time`. Periods are counted from 1970, so all nodes agree on them.
+pub fn period_end(time: Timestamp, settings: &config::Backup) -> Timestamp {
+    let interval_s = i64::from(settings.interval_s);
+    Timestamp(0).plus_seconds((time.seconds() / interval_s + 1) * interval_s)
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_node::config::Location;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_is_due_once_in_each_period() {
+        let at = |seconds| Timestamp(0).plus_seconds(seconds);
+        let mut status = BackupStatus::decode(None, Id::ZERO);
+        status.scheduled = Some(Taken { time: at(7210), bytes: 1, seconds: 1.0, location: Some("/a/b/x.snap".into()) });
+        let next = |folder: &str, now| {
+            let destination = Some(Location::Folder(folder.into()));
+            status.next(&config::Backup { destination, ..Default::default() }, at(now)).unwrap().seconds()
+        };
+        assert_eq!(next("/a/b", 9000), 10_800);
+        assert_eq!(next("/a/b", 50_000), 50_000, "after an outage");
+        assert_eq!(next("/a/b", 7190), 10_800, "the clock of a new leader is slightly behind");
+        assert_eq!(next("/a/b", 100), 100, "the clock was far ahead");
+        assert_eq!(next("/a", 9000), 9000, "another destination");
+    }
+}

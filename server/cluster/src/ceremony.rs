@@ -1,0 +1,270 @@
+//! Ceremonies: what people gave so far of what opens the seal, to unseal or to get a new root token. Only in memory, and wiped
+//! with the ceremony.
+
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use governor::clock::{Clock as _, DefaultClock};
+use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_model::{Entropy, Id, Secret, SecretBytes, Timestamp};
+use keyward_state::seal::SealName;
+use subtle::ConstantTimeEq as _;
+
+/// How many passphrases one source may try in a minute.
+const TRIES_PER_MINUTE: NonZeroU32 = NonZeroU32::MIN.saturating_add(9);
+/// Seconds after which a root generation that nobody finished is forgotten, with the shares given to it.
+const GENERATION_S: i64 = 3600;
+
+/// The unseal ceremony under way.
+#[derive(Debug, Default)]
+pub struct Unsealing(Mutex<Unseal>);
+
+#[derive(Debug, Default)]
+struct Unseal {
+    seal: Option<SealName>,
+    nonce: String,
+    shares: Vec<SecretBytes>,
+}
+
+impl Unsealing {
+    /// Progress and nonce of the ceremony.
+    pub fn progress(&self) -> (usize, String) {
+        let ceremony = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        (ceremony.shares.len(), ceremony.nonce.clone())
+    }
+
+    /// The seal whose shares are being entered.
+    pub fn seal(&self) -> Option<SealName> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).seal
+    }
+
+    /// Ends the ceremony and wipes its shares.
+    pub fn reset(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Unseal::default();
+    }
+
+    /// Adds a share. With the last one, all are handed out and the ceremony is over. The same share twice counts once.
+    /// A share of another seal begins a new ceremony.
+    pub fn add(
+        &self,
+        seal: SealName,
+        share: SecretBytes,
+        threshold: u8,
+        entropy: &dyn Entropy,
+    ) -> Option<Vec<SecretBytes>> {
+        let mut ceremony = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if ceremony.seal != Some(seal) {
+            *ceremony = Unseal { seal: Some(seal), ..Unseal::default() };
+        }
+        if !holds(&ceremony.shares, &share) {
+            ceremony.shares.push(share);
+        }
+        if ceremony.nonce.is_empty() {
+            ceremony.nonce = Id::random(entropy).to_uuid();
+        }
+        if ceremony.shares.len() < usize::from(threshold) {
+            return None;
+        }
+        Some(std::mem::take(&mut *ceremony).shares)
+    }
+}
+
+/// Whether `share` is among `shares`.
+pub fn holds(shares: &[SecretBytes], share: &SecretBytes) -> bool {
+    shares.iter().any(|known| known.expose().ct_eq(share.expose()).into())
+}
+
+/// The generation of a root token under way, if there is one. Whoever began it has the one-time password without which the new
+/// token cannot be read.
+#[derive(Debug)]
+pub struct Generating {
+    current: Mutex<Option<Generation>>,
+    /// One proof at a time: to try a passphrase costs memory and time.
+    pub proving: tokio::sync::Mutex<()>,
+    tries: DefaultKeyedRateLimiter<IpAddr>,
+}
+
+#[derive(Debug)]
+struct Generation {
+    seal: SealName,
+    nonce: String,
+    otp: Secret<String>,
+    begun: Timestamp,
+    shares: Vec<SecretBytes>,
+}
+
+impl Default for Generating {
+    fn default() -> Self {
+        Self {
+            current: Mutex::default(),
+            proving: tokio::sync::Mutex::default(),
+            tries: RateLimiter::keyed(Quota::per_minute(TRIES_PER_MINUTE)),
+        }
+    }
+}
+
+impl Generating {
+    /// Lets `source` try one more passphrase.
+    ///
+    /// # Errors
+    /// [`Refusal::TooMany`].
+    pub fn pass(&self, source: IpAddr) -> Result<(), Refusal> {
+        self.tries.retain_recent(); // there are never many
+        let wait = |until: governor::NotUntil<_>| until.wait_time_from(DefaultClock::default().now()).as_secs() + 1;
+        self.tries.check_key(&source).map_err(|until| Refusal::TooMany(wait(until)))
+    }
+
+    fn current(&self, now: Timestamp) -> MutexGuard<'_, Option<Generation>> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.as_ref().is_some_and(|generation| generation.begun.plus_seconds(GENERATION_S) <= now) {
+            *current = None;
+        }
+        current
+    }
+
+    /// Nonce of the generation under way, and how many shares were given to it.
+    pub fn progress(&self, now: Timestamp) -> Option<(String, usize)> {
+        self.current(now).as_ref().map(|generation| (generation.nonce.clone(), generation.shares.len()))
+    }
+
+    /// The seal that authorises the generation under way.
+    pub fn seal(&self, now: Timestamp) -> Option<SealName> {
+        self.current(now).as_ref().map(|generation| generation.seal)
+    }
+
+    /// Begins a generation that `seal` authorises, and whose token is given out under `otp`.
+    ///
+    /// # Errors
+    /// One is under way.
+    pub fn begin(
+        &self,
+        seal: SealName,
+        otp: Secret<String>,
+        now: Timestamp,
+        entropy: &dyn Entropy,
+    ) -> Result<(), Refusal> {
+        let mut current = self.current(now);
+        if current.is_some() {
+            return Err(Refusal::malformed("root generation already in progress"));
+        }
+        let nonce = Id::random(entropy).to_uuid();
+        *current = Some(Generation { seal, nonce, otp, begun: now, shares: Vec::new() });
+        Ok(())
+    }
+
+    /// Ends the generation under way, if there is one, and wipes its shares.
+    pub fn cancel(&self) {
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// Adds a share to the generation of this nonce. With the last one all are handed out, and the generation waits for others
+    /// should these prove nothing.
+    ///
+    /// # Errors
+    /// No such generation is under way, or it has this share.
+    pub fn add(
+        &self,
+        nonce: &str,
+        share: SecretBytes,
+        threshold: u8,
+        now: Timestamp,
+    ) -> Result<Option<Vec<SecretBytes>>, Refusal> {
+        let mut current = self.current(now);
+        let generation = current.as_mut().ok_or_else(none_under_way)?;
+        if generation.nonce != nonce {
+            return Err(Refusal::malformed(
+                "incorrect nonce supplied; the nonce is shown by the status of the root generation",
+            ));
+        }
+        if holds(&generation.shares, &share) {
+            return Err(Refusal::malformed("given key has already been provided during this generation operation"));
+        }
+        generation.shares.push(share);
+        let is_last = generation.shares.len() >= usize::from(threshold);
+        Ok(is_last.then(|| std::mem::take(&mut generation.shares)))
+    }
+
+    /// Ends the generation of this nonce, whose shares proved what they should, and gives its one-time password.
+    ///
+    /// # Errors
+    /// It was ended meanwhile.
+    pub fn finish(&self, nonce: &str, now: Timestamp) -> Result<Secret<String>, Refusal> {
+        let finished = self.current(now).take_if(|generation| generation.nonce == nonce);
+        finished.map(|generation| generation.otp).ok_or_else(none_under_way)
+    }
+}
+
+fn none_under_way() -> Refusal {
+    Refusal::malformed("no root generation in progress")
+}
+
+impl NodeState for Unsealing {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.reset();
+    }
+}
+
+impl NodeState for Generating {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_model::SeededEntropy;
+
+    use super::*;
+
+    fn share(byte: u8) -> SecretBytes {
+        SecretBytes::new(vec![byte; 33])
+    }
+
+    #[test]
+    fn a_generation_takes_its_shares_once_each_and_goes_on_when_they_prove_nothing() {
+        let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
+        assert!(generating.add("", share(1), 2, now).is_err(), "none is under way");
+        generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
+        assert!(generating.begin(SealName::Shamir, Secret::new("mine".into()), now, &entropy).is_err());
+        let nonce = generating.progress(now).unwrap().0;
+        assert!(generating.add("other", share(1), 2, now).is_err());
+        for _ in 0..2 {
+            assert!(generating.add(&nonce, share(1), 2, now).unwrap().is_none());
+            assert!(generating.add(&nonce, share(1), 2, now).is_err());
+            assert_eq!(generating.progress(now), Some((nonce.clone(), 1)));
+            assert_eq!(generating.add(&nonce, share(2), 2, now).unwrap().unwrap().len(), 2);
+            assert_eq!(generating.progress(now), Some((nonce.clone(), 0)));
+        }
+        assert!(generating.finish("other", now).is_err());
+        assert_eq!(generating.finish(&nonce, now).unwrap().expose(), "otp");
+        assert!(generating.finish(&nonce, now).is_err(), "once");
+    }
+
+    #[test]
+    fn a_generation_that_nobody_finishes_is_forgotten() {
+        let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
+        generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
+        assert!(generating.progress(now.plus_seconds(GENERATION_S - 1)).is_some());
+        assert!(generating.progress(now.plus_seconds(GENERATION_S)).is_none());
+    }
+
+    #[test]
+    fn one_source_does_not_use_up_the_tries_of_another() {
+        let generating = Generating::default();
+        let (a, b) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
+        assert_eq!((0..20).filter(|_| generating.pass(a).is_ok()).count(), 10);
+        assert!(generating.pass(b).is_ok());
+    }
+}

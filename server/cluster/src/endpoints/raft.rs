@@ -1,0 +1,135 @@
+//! `sys/storage/raft`: the members as Vault's tools and dashboards read them.
+
+use keyward_raft::{Candidacy, Member, Role};
+use keyward_wire::answer::Answer;
+use keyward_wire::duration;
+use serde_json::{Map, Value, json};
+
+use super::{MEMBER, can_be_lost, hex_number, number, remove};
+use keyward_node::build;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Runs;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::error::Refusal;
+use crate::members::LAG_MAX;
+use crate::members::SILENT_MS;
+use crate::members::keeps_up;
+use keyward_peers::rows;
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.raft.configuration", at: "storage/raft/configuration", act: Act::Now(configuration), ..READ },
+    Endpoint {
+        name: "sys.raft.autopilot.state",
+        at: "storage/raft/autopilot/state",
+        act: Act::Later(|context, _| Box::pin(state(context))),
+        ..READ
+    },
+    Endpoint {
+        name: "sys.raft.autopilot.configuration",
+        at: "storage/raft/autopilot/configuration",
+        act: Act::Now(thresholds),
+        ..READ
+    },
+    Endpoint {
+        name: "sys.raft.remove-peer",
+        at: "storage/raft/remove-peer",
+        act: Act::Later(|context, _| Box::pin(remove_peer(context))),
+        ..MEMBER
+    },
+];
+
+const READ: Endpoint = Endpoint { runs: Runs::LeaderKnowsMost, told: Told::system("cluster member"), ..Endpoint::READ };
+
+/// The members, each under its name, or under its number where the name is missing or not unique.
+fn named(context: &Context<'_>) -> Result<Vec<(String, Member)>, Refusal> {
+    let (app, rows) = (&context.worker.app, rows::nodes(context.reader())?);
+    let name = |node: u64| match rows.iter().find(|(number, _)| *number == node) {
+        Some((_, row)) if rows.iter().filter(|(_, other)| other.name == row.name).count() == 1 => row.name.clone(),
+        None if rows.is_empty() => app.cluster.name().to_owned(),
+        _ => hex_number(node),
+    };
+    let mut members: Vec<_> =
+        app.barrier.node().members().into_iter().map(|member| (name(member.node), member)).collect();
+    members.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(members)
+}
+
+fn configuration(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let leader = context.worker.app.barrier.node().leadership().borrow().leader;
+    let servers = named(context)?.into_iter().map(|(name, member)| {
+        json!({
+            "node_id": name,
+            "address": member.address,
+            "leader": leader == Some(member.node),
+            "protocol_version": "3",
+            "voter": member.role == Role::Voter,
+        })
+    });
+    Ok(Answer::data(&json!({ "config": { "servers": servers.collect::<Value>(), "index": 0 } })))
+}
+
+/// A member is healthy if it keeps up and could lead: a sealed one is not.
+async fn state(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let node = context.worker.app.barrier.node();
+    let said = node.candidacies().await;
+    let (leadership, committed) = (*node.leadership().borrow(), node.status().committed.unwrap_or(0));
+    let (mut servers, mut voters, mut leader) = (Map::new(), Vec::new(), String::new());
+    for (name, member) in named(context)? {
+        let (leads, votes) = (leadership.leader == Some(member.node), member.role == Role::Voter);
+        let role = if votes { "voter" } else { "non-voter" };
+        let is_fit = !votes || said.get(&member.node) == Some(&Candidacy::Willing);
+        let server = json!({
+            "id": name,
+            "name": name,
+            "address": member.address,
+            "node_status": "alive",
+            "last_contact": milliseconds(member.heard_ms.filter(|_| !leads).unwrap_or(0)),
+            "last_term": leadership.term,
+            "last_index": if leads { committed } else { member.matched.unwrap_or(0) },
+            "healthy": is_fit && (leads || keeps_up(&member, committed)),
+            "status": if leads { "leader" } else { role },
+            "version": build::API_VERSION,
+            "node_type": "voter",
+        });
+        if leads {
+            leader.clone_from(&name);
+        }
+        voters.extend(votes.then(|| name.clone()));
+        servers.insert(name, server);
+    }
+    Ok(Answer::data(&json!({
+        "healthy": servers.values().all(|server| server["healthy"] == true),
+        "failure_tolerance": leadership.leader.map_or(0, |_| can_be_lost(&node.members(), &said)),
+        "servers": servers,
+        "leader": leader,
+        "voters": voters,
+    })))
+}
+
+/// When a learner gets its vote. Members are never removed for silence.
+fn thresholds(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    Ok(Answer::data(&json!({
+        "cleanup_dead_servers": false,
+        "dead_server_last_contact_threshold": "0s",
+        "last_contact_threshold": milliseconds(SILENT_MS),
+        "max_trailing_logs": LAG_MAX,
+        "min_quorum": 0,
+        "server_stabilization_time": format!("{}s", context.worker.app.config.cluster.settle_s),
+    })))
+}
+
+/// Needs `sudo`, as the same change below `sys/cluster` does.
+async fn remove_peer(context: &Context<'_>) -> Result<Answer, Refusal> {
+    if !context.permit.sudo() {
+        return Err(Refusal::Denied);
+    }
+    let id = context.params.string("server_id")?.filter(|id| !id.is_empty());
+    remove(context, number(context, &id.ok_or(Refusal::malformed("no server id provided"))?)?).await
+}
+
+fn milliseconds(count: u64) -> String {
+    duration::format(i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(1_000_000))
+}

@@ -1,0 +1,248 @@
+//! An empty node with `cluster.peers`: it is initialised, or it joins the peer that was.
+//!
+//! A node may be initialised only if every other peer says that it is empty. It says of itself that it claims this right before
+//! it asks, so of two that claim at once at least one sees the other; the one with the greater address gives way. Nothing is
+//! concluded from silence.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::job::Stop;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Secret, SecretBytes};
+use keyward_peers::discovery::{Discovery, Stage, Standing};
+use keyward_peers::token::JoinToken;
+use keyward_peers::{join_client, pending, waiting};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// Time between two looks at the peers, for the report of a node that waits.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How long a node that claims waits for others to give way, and how often it asks them.
+const CLAIM_MAX: Duration = Duration::from_secs(10);
+const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+/// What the peers' answers mean for a node that is not initialised, the gravest last.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Verdict {
+    /// All are empty.
+    Free,
+    /// One claims, and will give way to this node.
+    Contested,
+    /// It cannot be told now, and why.
+    Unknown(String),
+    /// Another node comes first, and what that means for this one.
+    Taken(String),
+    /// A peer is a member of a cluster, and whether that has a leader.
+    Member(bool, String),
+}
+
+/// Gets this node the right to be initialised, or restored into. Does nothing on a node without `cluster.peers`.
+///
+/// # Errors
+/// A peer is not empty, or does not say so.
+pub async fn claim(app: &App) -> Result<(), Refusal> {
+    let Some(discovery) = app.cluster.discovery() else { return Ok(()) };
+    let Ok(_turn) = discovery.turn.try_lock() else { return Err(under_way()) };
+    if discovery.stage() == Stage::Joining || app.cluster.trust().is_some() {
+        return Err(initialised("this node is joining the cluster of its peers"));
+    }
+    let _claim = Claim::of(discovery);
+    let began = Instant::now();
+    loop {
+        match survey(discovery).await {
+            Verdict::Free => break,
+            Verdict::Contested if began.elapsed() < CLAIM_MAX => tokio::time::sleep(CLAIM_AGAIN_AFTER).await,
+            Verdict::Contested => return Err(under_way()),
+            Verdict::Unknown(why) | Verdict::Taken(why) => {
+                let text = format!("nothing was changed: every node of cluster.peers must say that it is empty\n{why}");
+                return Err(Refusal::Unavailable(text.into()));
+            }
+            Verdict::Member(_, why) => return Err(initialised(&why)),
+        }
+    }
+    // For good: whether an initialisation that fails has written anything may show only later.
+    discovery.set_stage(Stage::Founding);
+    waiting::unmark(&app.config.data)
+        .map_err(|error| Refusal::Unavailable(format!("the data folder cannot be written: {error}").into()))
+}
+
+/// Says what an empty node waits for, and joins when a leader invites it. Ends when the node is no longer empty.
+pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
+    let Some(discovery) = worker.app.cluster.discovery() else { return };
+    let reporting = async {
+        while discovery.waits() {
+            discovery.note(survey(discovery).await.words());
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    let joining = async {
+        while let Err(why) = join(&worker.app, discovery, discovery.invitation().await).await {
+            tracing::error!(reason = %why, "this node was invited and could not join; it tries again");
+        }
+        tracing::info!("this node was let into the cluster of its peers, and starts again as a member");
+        discovery.note_joined();
+    };
+    tokio::select! {
+        () = reporting => {}
+        () = joining => {}
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Result<(), String> {
+    let _turn = discovery.turn.lock().await;
+    if !discovery.waits() {
+        return Err("it was initialised meanwhile".into());
+    }
+    let token = only_to_peers(&token, &discovery.others().collect::<Vec<_>>())?;
+    discovery.set_stage(Stage::Joining);
+    let (own, (sender, outcome)) = (Arc::clone(app), oneshot::channel());
+    // Not a blocking task: a stop would wait for it, and a join may be cut off anywhere.
+    let thread = std::thread::Builder::new().name("join".into()).spawn(move || {
+        let joined = join_client::join(&own.config, token.expose(), &**own.barrier.clock(), own.barrier.entropy());
+        drop(sender.send(joined.map_err(|error| error.to_string())));
+    });
+    let joined = match thread {
+        Ok(_) => outcome.await.unwrap_or_else(|error| Err(error.to_string())),
+        Err(error) => Err(error.to_string()),
+    };
+    if joined.is_err() && !pending::is_kept(&app.config.data) && !app.config.data.join("cluster").exists() {
+        discovery.set_stage(Stage::Empty);
+    }
+    joined
+}
+
+/// The token with the addresses of listed peers alone. WHY: any holder of the secret can bring one, and a node that joins tells
+/// its seal key to whom the token names.
+fn only_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<String>, String> {
+    let text = std::str::from_utf8(token.expose()).unwrap_or_default();
+    let mut token = JoinToken::parse(text).map_err(|error| error.to_string())?;
+    token.addresses.retain(|address| peers.contains(&address.as_str()));
+    if token.addresses.is_empty() {
+        return Err("the invitation names no node of cluster.peers".into());
+    }
+    token.text().map_err(|error| error.to_string())
+}
+
+/// Asks all other peers at once.
+async fn survey(discovery: &Discovery) -> Verdict {
+    let verdicts = discovery.others().map(async |address| match discovery.ask(address).await {
+        Ok(peer) => Verdict::of(&peer.standing, discovery.agrees_with(&peer.standing), discovery.address()),
+        Err(why) => Verdict::Unknown(why),
+    });
+    join_all(verdicts).await.into_iter().max().unwrap_or(Verdict::Free)
+}
+
+impl Verdict {
+    /// What one peer's standing means for the node at `own`; `agrees` is whether both have the same list.
+    fn of(standing: &Standing, agrees: bool, own: &str) -> Self {
+        let peer = &standing.address;
+        match standing.stage {
+            Stage::Member if standing.is_led => Self::Member(
+                true,
+                format!("{peer} is a member of a cluster, whose leader adds this node if its cluster.peers lists it"),
+            ),
+            Stage::Member => Self::Member(
+                false,
+                format!(
+                    "{peer} is a member of a cluster without an unsealed leader: unseal its members, or bring a majority \
+                     back; if that is lost for good, run `keyward operator recover` on a remaining node"
+                ),
+            ),
+            Stage::Joining => Self::Taken(format!(
+                "{peer} is joining a cluster; if that cluster is gone, empty the data folder of that node"
+            )),
+            Stage::Founding => Self::Taken(format!(
+                "{peer} began to be initialised, or was first started without cluster.peers: run `keyward operator init` there"
+            )),
+            _ if !agrees => Self::Unknown(format!("{peer} has another list in cluster.peers")),
+            Stage::Claiming if own < peer.as_str() => Self::Contested,
+            Stage::Claiming => Self::Taken(format!("{peer} is being initialised")),
+            Stage::Empty => Self::Free,
+        }
+    }
+
+    fn words(self) -> String {
+        match self {
+            Self::Free => "all peers are empty: run `keyward operator init` on one of them".into(),
+            Self::Contested => "a peer is being initialised".into(),
+            Self::Unknown(why) | Self::Taken(why) | Self::Member(_, why) => why,
+        }
+    }
+}
+
+/// An empty node says that it claims for as long as this lives: also a request that is dropped ends it.
+struct Claim<'a>(&'a Discovery);
+
+impl<'a> Claim<'a> {
+    fn of(discovery: &'a Discovery) -> Self {
+        if discovery.stage() == Stage::Empty {
+            discovery.set_stage(Stage::Claiming);
+        }
+        Self(discovery)
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        if self.0.stage() == Stage::Claiming {
+            self.0.set_stage(Stage::Empty);
+        }
+    }
+}
+
+fn under_way() -> Refusal {
+    Refusal::Unavailable(
+        "another request initialises the cluster, or this node is joining it; nothing was changed".into(),
+    )
+}
+
+/// In Vault's words, which tools look for.
+fn initialised(why: &str) -> Refusal {
+    Refusal::malformed(format!("Vault is already initialized: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_model::{Id, SeededEntropy, Timestamp};
+
+    use super::*;
+
+    fn verdict(peer: &str, stage: Stage, agrees: bool) -> Verdict {
+        let standing = Standing { address: peer.into(), peers: [].into(), number: 1, stage, is_led: false };
+        Verdict::of(&standing, agrees, "b:1")
+    }
+
+    #[test]
+    fn only_an_empty_peer_with_the_same_list_leaves_the_way_free() {
+        for stage in [Stage::Empty, Stage::Claiming, Stage::Joining, Stage::Founding, Stage::Member] {
+            for (peer, agrees) in [("a:1", true), ("a:1", false), ("c:1", true), ("c:1", false)] {
+                assert_eq!(verdict(peer, stage, agrees) == Verdict::Free, stage == Stage::Empty && agrees, "{stage:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_invitation_leads_only_to_listed_peers() {
+        let kept = |addresses: &[&str]| {
+            let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
+            let token = JoinToken::draw(Id::ZERO, [0; 32], addresses, Timestamp::MAX, None, &SeededEntropy::new(1));
+            let text = SecretBytes::new(token.text().unwrap().expose().clone().into_bytes());
+            only_to_peers(&text, &["a:1", "c:1"]).map(|text| JoinToken::parse(text.expose()).unwrap().addresses)
+        };
+        assert_eq!(kept(&["x:1", "c:1"]).unwrap(), ["c:1"]);
+        assert!(kept(&["x:1"]).is_err());
+    }
+
+    #[test]
+    fn of_two_that_claim_the_greater_gives_way() {
+        assert_eq!(verdict("c:1", Stage::Claiming, true), Verdict::Contested);
+        assert!(matches!(verdict("a:1", Stage::Claiming, true), Verdict::Taken(_)));
+        assert!(Verdict::Contested < Verdict::Unknown(String::new()), "it does not wait while a third one is silent");
+    }
+}

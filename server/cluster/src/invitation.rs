@@ -1,0 +1,188 @@
+//! Join tokens: drawn for an operator, or brought by the leader to an empty node that `cluster.peers` lists.
+//!
+//! The leader dials; nobody can ask for a token. So a node needs the cluster's secret, and has to be reached under a listed name.
+//! An empty node at the address of a member has lost that member's data, and replaces it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::job::Stop;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::SecretBytes;
+use keyward_peers::authority::fingerprint;
+use keyward_peers::discovery::Discovery;
+use keyward_peers::rows;
+use keyward_peers::rows::{NodeRow, TOKENS_MAX, TokenRow};
+use keyward_peers::token::JoinToken;
+use keyward_raft::{Member, Role};
+use keyward_state::{Draft, seal};
+use tokio::time::Instant;
+
+use super::renewal;
+
+/// Time between two looks at a peer.
+const EVERY: Duration = Duration::from_millis(500);
+/// A member that was heard so recently is not looked for.
+const SILENT_MS: u64 = 2000;
+/// How long the token of an invitation is good, and the pause before the next. WHY: together they keep the tokens of eight peers
+/// that cannot join below [`TOKENS_MAX`].
+const INVITATION_S: i64 = 60;
+const INVITE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// What the leader does for an empty node.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    /// Invites it, in the place of this member if there is one.
+    Invite(Option<u64>),
+    /// Removes a node that was lost before it took another one's place.
+    Remove(u64),
+    /// A replacement at this address is about to end.
+    Wait,
+}
+
+/// Draws a token, and the row that [`put`] has to write before it counts. The node must be [one of several](renewal::found).
+///
+/// # Errors
+/// Sealed, or the state cannot be read.
+pub fn draw(
+    worker: &Worker,
+    ttl_s: i64,
+    name: Option<String>,
+    replaces: Option<u64>,
+) -> Result<(JoinToken, TokenRow), Refusal> {
+    let app = &worker.app;
+    let keys = app.barrier.keyring()?;
+    let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
+    let trust = app.cluster.trust().ok_or_else(|| Refusal::internal("a cluster without a certificate"))?;
+    let mut addresses = vec![app.cluster.address()?];
+    for (_, row) in rows::nodes(worker.reader())? {
+        if !addresses.contains(&row.node_address) {
+            addresses.push(row.node_address);
+        }
+    }
+    let (entropy, expires) = (app.barrier.entropy(), app.barrier.judged_at().plus_seconds(ttl_s));
+    let token = JoinToken::draw(installation.cluster, fingerprint(&trust.issuer()), addresses, expires, name, entropy);
+    let row = TokenRow { replaces, ..token.to_row(keys.domain(), &keys.root, entropy) };
+    Ok((token, row))
+}
+
+/// Writes the row of a token.
+///
+/// # Errors
+/// Too many tokens wait.
+pub fn put(draft: &mut Draft<'_>, token: &JoinToken, row: &TokenRow) -> Result<(), Refusal> {
+    if rows::draft_tokens(draft)? >= TOKENS_MAX {
+        return Err(Refusal::malformed(format!("{TOKENS_MAX} join tokens wait already; they end by themselves")));
+    }
+    Ok(rows::put_token(draft, token.id, row)?)
+}
+
+/// Looks after each peer, so that none waits for another, until the server stops.
+pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
+    let Some(discovery) = worker.app.cluster.discovery() else { return };
+    tokio::select! {
+        _ = join_all(discovery.others().map(|address| look_after(&worker, discovery, address))) => {}
+        _ = stop.wait_for(|stop| *stop) => {}
+    }
+}
+
+async fn look_after(worker: &Worker, discovery: &Discovery, address: &str) {
+    let (barrier, mut not_before, mut said) = (&worker.app.barrier, Instant::now(), None);
+    loop {
+        tokio::time::sleep(EVERY).await;
+        let now = Instant::now();
+        if barrier.is_sealed() || !barrier.node().leads() || worker.app.cluster.is_recovering() {
+            continue;
+        }
+        let is_heard = |member: &Member| member.heard_ms.is_some_and(|heard| heard <= SILENT_MS);
+        if barrier.node().members().iter().any(|member| member.address == address && is_heard(member)) {
+            (not_before, said) = (now, None);
+        } else if now >= not_before {
+            match Box::pin(invite(worker, discovery, address)).await {
+                Ok(true) => not_before = now + INVITE_AGAIN_AFTER,
+                Err(why) if said.as_ref() != Some(&why) => {
+                    tracing::warn!(peer = address, reason = %why, "a node of cluster.peers is missing");
+                    said = Some(why);
+                }
+                Ok(false) | Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Whether the node at `address` was invited.
+async fn invite(worker: &Worker, discovery: &Discovery, address: &str) -> Result<bool, String> {
+    let peer = discovery.ask(address).await?;
+    let (number, words) = (peer.standing.number, |refusal: Refusal| format!("{refusal:?}"));
+    if !peer.standing.stage.waits() {
+        return match rows::node(worker.reader(), number).map_err(|error| words(error.into()))? {
+            Some(_) => Ok(false),
+            None => Err("it is no member, and not empty: empty its data folder if nobody needs that".into()),
+        };
+    }
+    let Some(token) = token_for(worker, address, number).await.map_err(words)? else { return Ok(false) };
+    peer.invite(&token).await.map_err(|error| error.to_string())?;
+    tracing::info!(peer = address, "an empty node of cluster.peers was invited");
+    Ok(true)
+}
+
+/// The text of a token for the empty node `number` at `address`; `None` if something else had to be done first.
+async fn token_for(worker: &Worker, address: &str, number: u64) -> Result<Option<SecretBytes>, Refusal> {
+    let barrier = &worker.app.barrier;
+    barrier.node().read_point().await.map_err(|_| Refusal::NotLeader)?;
+    renewal::found(worker).await?;
+    let (request, intent) = renewal::intent(worker);
+    match next(address, number, &rows::nodes(worker.reader())?, &barrier.node().members()) {
+        Step::Wait => Ok(None),
+        Step::Remove(lost) => {
+            let remove = |draft: &mut Draft<'_>| {
+                if let Some(row) = rows::draft_node(draft, lost)?.filter(|row| row.replaces.is_some()) {
+                    seal::remove_node(draft, row.node)?;
+                    rows::remove_node(draft, lost)?;
+                }
+                Ok::<_, Refusal>(())
+            };
+            barrier.write(&worker.desk, request, &|| intent.clone(), remove).await?;
+            Ok(None)
+        }
+        Step::Invite(replaces) => {
+            let (token, row) = draw(worker, INVITATION_S, None, replaces)?;
+            barrier.write(&worker.desk, request, &|| intent.clone(), |draft| put(draft, &token, &row)).await?;
+            let text = token.text().map_err(|error| Refusal::internal(error.to_string()))?;
+            Ok(Some(SecretBytes::new(text.expose().as_bytes().to_vec())))
+        }
+    }
+}
+
+fn next(address: &str, number: u64, rows: &[(u64, NodeRow)], members: &[Member]) -> Step {
+    if rows.iter().any(|(known, _)| *known == number) {
+        return Step::Invite(None); // it did not hear that it was let in; its row says whom it replaces
+    }
+    let votes = |number: u64| members.iter().any(|member| member.node == number && member.role == Role::Voter);
+    let mut here = rows.iter().filter(|(_, row)| row.node_address == address);
+    match here.clone().find(|(_, row)| row.replaces.is_some()) {
+        Some((successor, _)) if votes(*successor) => Step::Wait,
+        Some((successor, _)) => Step::Remove(*successor),
+        None => Step::Invite(here.next().map(|(old, _)| *old)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_node_takes_the_place_of_whoever_had_its_address() {
+        let voter = |node| Member { node, address: String::new(), role: Role::Voter, matched: None, heard_ms: None };
+        let mut rows = vec![(1, NodeRow::sample(1, "a")), (2, NodeRow::sample(2, "b"))];
+        let voters = [voter(1), voter(2)];
+        assert_eq!(next("c", 9, &rows, &voters), Step::Invite(None));
+        assert_eq!(next("b", 9, &rows, &voters), Step::Invite(Some(2)));
+        rows.push((9, NodeRow { replaces: Some(2), ..NodeRow::sample(9, "b") }));
+        assert_eq!(next("b", 9, &rows, &voters), Step::Invite(None), "it does not replace itself");
+        assert_eq!(next("b", 10, &rows, &voters), Step::Remove(9), "the volume was lost once more");
+        assert_eq!(next("b", 10, &rows, &[voter(1), voter(9)]), Step::Wait, "a voter is replaced, not removed");
+    }
+}

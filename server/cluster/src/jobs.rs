@@ -1,0 +1,29 @@
+//! The background jobs of a cluster member.
+
+pub mod audit;
+pub mod certificate;
+pub mod key_rotation;
+pub mod seals;
+
+use keyward_core::runtime::job::{EVERY, Job, On, repeat};
+
+use crate::unseal::asker;
+use crate::{founding, invitation, members};
+
+/// The jobs of this crate.
+pub const JOBS: &[Job] = &[
+    Job { name: "members", run: |worker, stop| Box::pin(members::run(worker, stop)) },
+    Job { name: "founding", run: |worker, stop| Box::pin(founding::run(worker, stop)) },
+    Job { name: "invitations", run: |worker, stop| Box::pin(invitation::run(worker, stop)) },
+    Job { name: "unseal", run: |worker, stop| Box::pin(asker::run(worker, stop)) },
+    Job { name: "seals", run: |worker, stop| Box::pin(seals::run(worker, stop)) },
+    Job { name: "audit", run: |worker, stop| Box::pin(audit::run(worker, stop)) },
+    Job { name: "certificate", run: |worker, stop| Box::pin(certificate::run(worker, stop)) },
+    Job {
+        name: "rotation",
+        run: |worker, stop| {
+            let turn = async |worker: &_| key_rotation::turn(worker).await.map(drop);
+            Box::pin(repeat(worker, stop, "rotation", (On::ResumedLeader, EVERY), turn))
+        },
+    },
+];

@@ -1,0 +1,41 @@
+//! Renews the certificate of the API where it is from the local authority.
+
+use std::rc::Rc;
+
+use keyward_core::runtime::job::{EVERY, On, Stop, repeat};
+use keyward_core::runtime::worker::Worker;
+
+/// How often it is looked at, in seconds.
+const LOOK_EVERY_S: i64 = 86_400;
+
+/// Runs on every node.
+pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
+    let mut seen_s = worker.app.barrier.now().seconds(); // the start saw to it
+    repeat(worker, stop, "certificate", (On::EveryNode, EVERY), async |worker| {
+        let now_s = worker.app.barrier.now().seconds();
+        let Some(tls) = worker.app.tls.as_ref().filter(|_| is_time(seen_s, now_s)) else { return Ok(()) };
+        seen_s = now_s;
+        match tls.renew_if_due(now_s) {
+            Ok(true) => tracing::info!("the certificate was renewed"),
+            Ok(false) => {}
+            Err(error) => tracing::error!(error = %error, "the certificate could not be renewed; tried again in a day"),
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// Also when the clock went back: a certificate that was issued while it was ahead is not valid yet.
+fn is_time(seen_s: i64, now_s: i64) -> bool {
+    !(0..LOOK_EVERY_S).contains(&(now_s - seen_s))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_certificate_is_checked_daily_and_when_the_clock_goes_back() {
+        assert_eq!([-1, 0, 86_399, 86_400].map(|passed_s| is_time(7, 7 + passed_s)), [true, false, false, true]);
+    }
+}

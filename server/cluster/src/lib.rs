@@ -1,0 +1,21 @@
+//! Cluster operations: forming a cluster and joining it, membership, node certificates, unsealing by a peer, and the ceremonies that
+//! change seals, keys and the root token.
+
+pub mod ceremony;
+pub mod endpoints;
+pub mod founding;
+pub mod generate_root;
+pub mod heads;
+pub mod invitation;
+pub mod jobs;
+pub mod join_server;
+pub mod key_files;
+pub mod keyring;
+pub mod members;
+pub mod recovery;
+pub mod rekey;
+pub mod renewal;
+pub mod restore;
+pub mod rotation;
+pub mod seal_keys;
+pub mod unseal;

@@ -1,0 +1,150 @@
+//! `sys/rekey` and `sys/seals`: new keys for a seal, another kind of seal, a further seal, or one less.
+//!
+//! Every change is one ceremony: `init` says what is to change, `update` takes the keys of a present seal, and `verify` takes
+//! the new shares back. Each step needs a token as well. Vault's routes answer bare, OpenBao's below `sys/rotate` in `data`.
+
+mod begin;
+pub mod state;
+
+mod steps;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_model::{Id, SecretBytes};
+use keyward_node::key_file;
+use keyward_peers::rows;
+use keyward_policy::Operation::{self, Delete, Read, Update};
+use keyward_state::seal::{self, SealName, Seals};
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+
+use crate::rekey::state::{Rekey, Rekeying};
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.seals", at: "seals", told: Told::system("seal"), act: Act::Now(list), ..Endpoint::READ },
+    step("sys.rekey.init", "rekey/init", ALL),
+    step("sys.rekey.update", "rekey/update", &[Update]),
+    step("sys.rekey.verify", "rekey/verify", ALL),
+    step("sys.rekey.backup", "rekey/backup", &[Read, Delete]),
+    step("sys.rekey-recovery.init", "rekey-recovery-key/init", ALL),
+    step("sys.rekey-recovery.update", "rekey-recovery-key/update", &[Update]),
+    step("sys.rekey-recovery.verify", "rekey-recovery-key/verify", ALL),
+    step("sys.rekey-recovery.backup", "rekey/recovery-key-backup", &[Read, Delete]),
+    step("sys.rotate-root.init", "rotate/root/init", ALL),
+    step("sys.rotate-root.update", "rotate/root/update", &[Update]),
+    step("sys.rotate-root.verify", "rotate/root/verify", ALL),
+    step("sys.rotate-recovery.init", "rotate/recovery/init", ALL),
+    step("sys.rotate-recovery.update", "rotate/recovery/update", &[Update]),
+    step("sys.rotate-recovery.verify", "rotate/recovery/verify", ALL),
+];
+
+const ALL: &[Operation] = &[Read, Update, Delete];
+
+const fn step(name: &'static str, at: &'static str, verbs: &'static [Operation]) -> Endpoint {
+    let act = Act::Later(|context, _| Box::pin(act(context)));
+    Endpoint { name, at, verbs, told: Told::config("rekey"), act, ..Endpoint::WRITE }
+}
+
+async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let (app, operation) = (&context.worker.app, context.request.operation);
+    let (route, step) = context.rest().rsplit_once('/').unwrap_or_default();
+    let recovery = route.contains("recovery");
+    if operation == Read {
+        context.note(|facts| facts.kind = keyward_model::event::EventKind::SysRead);
+    }
+    let mut locked = app.state::<Rekeying>().lock(&app.barrier).await;
+    if locked.is_some() && (step, operation) == ("init", Update) {
+        return Err(Refusal::malformed("rekey already in progress"));
+    }
+    // A policy that grants only the routes for recovery shares gives no access to another change.
+    let hidden = recovery && locked.as_ref().is_some_and(|rekey| rekey.change.set != Some(SealName::Recovery));
+    let mut none = None;
+    let current = if hidden { &mut none } else { &mut *locked };
+    let seals = Seals::load(context.reader())?;
+    let told = match (step, operation) {
+        ("init", Read) => status(&seals, current.as_ref(), recovery),
+        ("init", Update) => {
+            *current = Some(begin::begin(context, &seals, recovery).await?);
+            status(&seals, current.as_ref(), recovery)
+        }
+        ("init", _) => {
+            *current = None;
+            return Ok(Answer::no_content());
+        }
+        ("update", _) => match steps::authorise(context, &seals, current).await? {
+            Some(done) => done,
+            None => status(&seals, current.as_ref(), recovery),
+        },
+        ("verify", _) => steps::verify(context, current).await?,
+        // Vault keeps only shares that are encrypted to PGP keys, which are not offered.
+        (_, Read) => return Err(Refusal::malformed("no backed-up keys found")),
+        _ => return Ok(Answer::no_content()),
+    };
+    Ok(if route.starts_with("rotate/") { Answer::data(&told) } else { Answer::bare(200, &told) })
+}
+
+fn status(seals: &Seals, rekey: Option<&Rekey>, recovery: bool) -> Value {
+    let set = if recovery { SealName::Recovery } else { SealName::Shamir };
+    let with = rekey.map(|rekey| rekey.change.with).or_else(|| begin::authority(seals, Some(set), None));
+    let (shares, threshold) = rekey.and_then(|rekey| rekey.shape).unwrap_or_default();
+    let mut told = json!({
+        "nonce": rekey.map_or("", |rekey| &rekey.nonce),
+        "started": rekey.is_some(),
+        "t": threshold,
+        "n": shares,
+        "progress": rekey.filter(|rekey| rekey.verification.is_none()).map_or(0, |rekey| rekey.keys.len()),
+        "required": with.and_then(|name| seals.get(name)).map_or(0, |record| record.threshold),
+        "pgp_fingerprints": null,
+        "backup": false,
+        "verification_required": rekey.is_some_and(|rekey| rekey.change.verified),
+    });
+    if let Some(rekey) = rekey {
+        told["keyward_change"] = rekey.change.to_string().into();
+        told["keyward_key"] = rekey.change.with.key().into();
+        told["keyward_seal"] = json!(rekey.change.set);
+        if let Some(nonce) = &rekey.verification {
+            told["verification_nonce"] = nonce.as_str().into();
+        }
+    }
+    told
+}
+
+fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let seals = Seals::load(context.reader())?;
+    let shown = |name: SealName| {
+        let (record, retiring) = (seals.get(name)?, seals.is_retiring(name));
+        Some(json!({ "name": name, "shares": record.shares, "threshold": record.threshold, "retiring": retiring }))
+    };
+    let pending = members(context)?.into_iter().filter(|(id, _)| seals.awaits(*id)).map(|(_, name)| name);
+    Ok(Answer::data(&json!({
+        "seals": seals.names().into_iter().filter_map(shown).collect::<Value>(),
+        "pending_key_files": pending.collect::<Value>(),
+        "wrong_key_file": has_wrong_key_file(context, &seals)?.then(|| context.worker.app.cluster.name()),
+    })))
+}
+
+/// Whether this node's key file holds a key that its next start would refuse.
+fn has_wrong_key_file(context: &Context<'_>, seals: &Seals) -> Result<bool, Refusal> {
+    let (app, domain) = (&context.worker.app, context.keys()?.domain());
+    let mut own = seal::records(context.reader())?;
+    own.retain(|record| record.opens_at_start(app.cluster.node()));
+    if own.is_empty() || seals.awaits(app.cluster.node()) {
+        return Ok(false);
+    }
+    let Ok(Some(key)) = key_file::read(&app.config.key_file()) else { return Ok(false) };
+    let keys = [SecretBytes::new(key.expose().to_vec())];
+    Ok(own.iter().all(|record| record.unlock(domain, &keys).is_err()))
+}
+
+/// Id and name of each member.
+fn members(context: &Context<'_>) -> Result<Vec<(Id, String)>, Refusal> {
+    let cluster = &context.worker.app.cluster;
+    let members: Vec<_> = rows::nodes(context.reader())?.into_iter().map(|(_, row)| (row.node, row.name)).collect();
+    Ok(if members.is_empty() { vec![(cluster.node(), cluster.name().to_owned())] } else { members })
+}
+
+fn new_nonce(context: &Context<'_>) -> String {
+    Id::random(context.worker.app.barrier.entropy()).to_uuid()
+}

@@ -1,0 +1,100 @@
+//! The first step of a rekey: the request is checked in full before anybody enters a key.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_model::{Id, SecretBytes};
+use keyward_state::seal::{Change, NewSeal, SealName, SealRecord, Seals};
+
+use crate::rekey::state::Rekey;
+use crate::seal_keys;
+
+/// The format of the data from which on an installation can have any combination of seals.
+const FORMAT: u32 = 4;
+
+/// The rekey that the parameters ask for. `recovery`: the route is one for recovery shares.
+pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) -> Result<Rekey, Refusal> {
+    let barrier = &context.worker.app.barrier;
+    let term = barrier.node().settled_term();
+    let (set, remove) = if recovery { (Some(SealName::Recovery), None) } else { target(context, seals)? };
+    let with = seal_keys::named(context, "with")?.or_else(|| authority(seals, set, remove)).ok_or(Refusal::Sealed)?;
+    let shape = shape(context, set)?;
+    // Shares that replace another kind of seal are always verified: no previous shares could stand in for them.
+    let verified = shape.is_some() && (remove.is_some() || context.params.bool("require_verification")? == Some(true));
+    let members = super::members(context)?;
+    let change = Change { set, remove, with, node: node(context, set, &members)?, verified };
+    seals.check(&change, &members.iter().map(|(id, _)| *id).collect::<Vec<_>>())?;
+    let record = if set == Some(SealName::Passphrase) { Some(passphrase(context).await?) } else { None };
+    // Older releases read new shares or a new passphrase of a seal that exists, and no other change.
+    if remove.is_some() || set.is_some_and(|name| name == SealName::KeyFile || !seals.has(name)) {
+        context.write_piece(|draft| formats::demand(draft, FORMAT)).await?;
+    }
+    let nonce = super::new_nonce(context);
+    Ok(Rekey { change, nonce, shape, record, verification: None, keys: Vec::new(), begun: barrier.now(), term })
+}
+
+/// The seal that authorises a change unless the request names one.
+pub(super) fn authority(seals: &Seals, set: Option<SealName>, remove: Option<SealName>) -> Option<SealName> {
+    let preferred = match (set, remove) {
+        (Some(set), _) => Some(set).filter(|set| *set != SealName::KeyFile && seals.has(*set)),
+        (None, Some(remove)) => seals.names().into_iter().find(|name| *name != remove),
+        (None, None) => seals.get(SealName::Previous).map(SealRecord::name),
+    };
+    preferred.or_else(|| seals.authority())
+}
+
+/// The seal to set and the seal to remove. Vault's clients name neither, and mean the unseal shares.
+fn target(context: &Context<'_>, seals: &Seals) -> Result<(Option<SealName>, Option<SealName>), Refusal> {
+    let named = (seal_keys::named(context, "seal")?, seal_keys::named(context, "remove")?);
+    match (named, context.params.bool("check")? == Some(true)) {
+        ((None, None), true) => Ok(named),
+        (_, true) => Err(Refusal::malformed("a check changes nothing: leave `seal` and `remove` out")),
+        ((None, None), false) if seals.has(SealName::Shamir) => Ok((Some(SealName::Shamir), None)),
+        ((None, None), false) => Err(Refusal::malformed(
+            "this installation has no unseal shares: for recovery shares use -target=recovery (sys/rekey-recovery-key), for \
+             a key file or a passphrase `keyward operator rekey`",
+        )),
+        _ => Ok(named),
+    }
+}
+
+fn shape(context: &Context<'_>, set: Option<SealName>) -> Result<Option<(u8, u8)>, Refusal> {
+    let shape = seal_keys::shape(context, "secret_shares", "secret_threshold")?;
+    if context.params.bool("backup")? == Some(true) {
+        return Err(Refusal::malformed(
+            "cannot request a backup of the new keys without providing PGP keys for encryption",
+        ));
+    }
+    match (shape, matches!(set, Some(SealName::Shamir | SealName::Recovery))) {
+        (None, true) => Err(seal_keys::bad_shape("shares must be at least one")),
+        (Some(_), false) => Err(seal_keys::bad_shape("only the seals shamir and recovery have shares")),
+        _ => Ok(shape),
+    }
+}
+
+fn node(context: &Context<'_>, set: Option<SealName>, members: &[(Id, String)]) -> Result<Option<Id>, Refusal> {
+    let Some(asked) = context.params.string("node")? else { return Ok(None) };
+    if set != Some(SealName::KeyFile) {
+        return Err(Refusal::malformed("only key files belong to a node: leave `node` out"));
+    }
+    match members.iter().filter(|(id, name)| *name == asked || id.to_uuid() == asked).collect::<Vec<_>>()[..] {
+        [(id, _)] => Ok(Some(*id)),
+        _ => Err(Refusal::malformed("`node` must be the name or id of one member; see `keyward operator members`")),
+    }
+}
+
+/// The passphrase becomes a record at once, so that it does not stay in memory during the ceremony.
+async fn passphrase(context: &Context<'_>) -> Result<SealRecord, Refusal> {
+    let text = context.params.string("passphrase")?.filter(|text| !text.is_empty());
+    let text = text.ok_or_else(|| Refusal::malformed("the new `passphrase` must be given"))?;
+    if text.trim() != text || text.contains(['\r', '\n']) {
+        return Err(Refusal::malformed(
+            "the passphrase must be one line without blanks at its ends, or it could not be entered at a prompt",
+        ));
+    }
+    let seal = NewSeal::Passphrase(SecretBytes::new(text.as_bytes().to_vec()));
+    let (keys, barrier) = (context.keys()?, Arc::clone(&context.worker.app.barrier));
+    Ok(seal_keys::blocking(move || seal.wrap(&keys.root, keys.domain(), barrier.entropy())).await??.0)
+}

@@ -1,0 +1,66 @@
+//! The change of seals in progress. It lives in the leader's memory, and nothing is stored before its last step.
+
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::state::NodeState;
+use keyward_model::{SecretBytes, Timestamp};
+use keyward_state::Barrier;
+use keyward_state::seal::{Change, SealRecord};
+use tokio::sync::{Mutex, MutexGuard};
+
+/// Seconds after which an unfinished rekey is dropped, with the shares given to it.
+const LIFETIME_S: i64 = 24 * 3600;
+
+/// The place of the one rekey that can be in progress.
+#[derive(Debug, Default)]
+pub struct Rekeying(Mutex<Option<Rekey>>);
+
+/// A rekey in progress.
+#[derive(Debug)]
+pub struct Rekey {
+    /// What it changes.
+    pub change: Change,
+    /// Holders of the present keys name the rekey by this.
+    pub nonce: String,
+    /// Number and threshold of the new shares, if it makes any.
+    pub shape: Option<(u8, u8)>,
+    /// The new record: from the start for a passphrase, after authorisation for shares.
+    pub record: Option<SealRecord>,
+    /// The nonce of the verification, once new shares were handed out.
+    pub verification: Option<String>,
+    /// The keys given in the present phase.
+    pub keys: Vec<SecretBytes>,
+    /// When it began.
+    pub begun: Timestamp,
+    /// The Raft term in which it began. In a later one, another leader may have changed the seals.
+    pub term: Option<u64>,
+}
+
+impl Rekeying {
+    /// The rekey in progress, for one step at a time. One that is out of date is dropped first.
+    pub async fn lock(&self, barrier: &Barrier) -> MutexGuard<'_, Option<Rekey>> {
+        let mut current = self.0.lock().await;
+        current.take_if(|rekey| {
+            barrier.is_sealed()
+                || rekey.term != barrier.node().settled_term()
+                || rekey.begun.plus_seconds(LIFETIME_S) <= barrier.now()
+        });
+        current
+    }
+
+    /// Drops the rekey of a node that was sealed. If a step is running, the next [`Rekeying::lock`] does.
+    pub fn cancel(&self) {
+        if let Ok(mut current) = self.0.try_lock() {
+            *current = None;
+        }
+    }
+}
+
+impl NodeState for Rekeying {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.cancel();
+    }
+}

@@ -1,0 +1,123 @@
+//! The steps of a rekey that take keys: present ones to authorise it, then new shares to verify them.
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_model::SecretBytes;
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_state::seal::{NewSeal, SealName, SealRecord, Seals};
+use serde_json::{Value, json};
+
+use super::new_nonce;
+use crate::ceremony::{Generating, holds};
+use crate::rekey::state::Rekey;
+use crate::{key_files, seal_keys};
+
+/// Takes a key of the authorising seal. The last one gives the answer with the new shares.
+pub(super) async fn authorise(
+    context: &Context<'_>,
+    seals: &Seals,
+    current: &mut Option<Rekey>,
+) -> Result<Option<Value>, Refusal> {
+    let app = &context.worker.app;
+    let rekey = current.as_mut().ok_or_else(|| Refusal::malformed("no barrier rekey in progress"))?;
+    if rekey.verification.is_some() {
+        return Err(Refusal::malformed(
+            "rekey operation already finished; verification must be performed, or cancel it if the new shares were lost",
+        ));
+    }
+    let with = rekey.change.with;
+    let Some(keys) = collect(context, rekey, with, seals.demand(with)?.threshold)? else { return Ok(None) };
+    if with == SealName::Passphrase {
+        app.state::<Generating>().pass(context.request.source)?;
+    }
+    if seal_keys::unlock(seals, with, keys).await?.is_none() {
+        return Err(Refusal::malformed(format!("failed to read root key: {}", seal_keys::WRONG)));
+    }
+    let mut told = json!({
+        "nonce": rekey.nonce,
+        "complete": true,
+        "keys": [],
+        "keys_base64": [],
+        "pgp_fingerprints": null,
+        "backup": false,
+        "verification_required": rekey.change.verified,
+    });
+    if let Some((shares, threshold)) = rekey.shape {
+        let (keys, seal) = (context.keys()?, NewSeal::Shamir { shares, threshold });
+        let (record, shares) = seal.wrap(&keys.root, keys.domain(), app.barrier.entropy())?;
+        rekey.record = Some(SealRecord { recovery: rekey.change.set == Some(SealName::Recovery), ..record });
+        seal_keys::disclose(&mut told, "keys", &shares);
+    }
+    if rekey.change.verified {
+        told["verification_nonce"] = rekey.verification.insert(new_nonce(context)).as_str().into();
+    } else {
+        commit(context, current).await?;
+    }
+    Ok(Some(told))
+}
+
+/// Reads or restarts the verification, or takes a new share. The last one puts the change into effect.
+pub(super) async fn verify(context: &Context<'_>, current: &mut Option<Rekey>) -> Result<Value, Refusal> {
+    let rekey = current.as_mut().ok_or_else(|| Refusal::malformed("no rekey configuration found"))?;
+    let (shares, threshold) = rekey.shape.unwrap_or_default();
+    match (context.request.operation, rekey.verification.clone().zip(rekey.record.clone())) {
+        (Operation::Update, None) => return Err(Refusal::malformed("no rekey verification in progress")),
+        (Operation::Update, Some((nonce, record))) => {
+            if let Some(keys) = collect(context, rekey, record.name(), threshold)? {
+                if record.unlock(context.keys()?.domain(), &keys).is_err() {
+                    rekey.verification = Some(new_nonce(context));
+                    return Err(Refusal::malformed("rekey verification failed; incorrect key shares supplied"));
+                }
+                commit(context, current).await?;
+                return Ok(json!({ "nonce": nonce, "complete": true }));
+            }
+        }
+        (Operation::Delete, Some(_)) => {
+            rekey.keys.clear();
+            rekey.verification = Some(new_nonce(context));
+        }
+        _ => {}
+    }
+    let nonce = rekey.verification.as_deref();
+    Ok(json!({
+        "nonce": nonce.unwrap_or_default(),
+        "started": nonce.is_some(),
+        "t": threshold,
+        "n": shares,
+        "progress": nonce.map_or(0, |_| rekey.keys.len()),
+    }))
+}
+
+/// Adds the request's key to the present phase. At the threshold all keys are taken out.
+fn collect(
+    context: &Context<'_>,
+    rekey: &mut Rekey,
+    seal: SealName,
+    threshold: u8,
+) -> Result<Option<Vec<SecretBytes>>, Refusal> {
+    let key = seal_keys::given(context, seal)?;
+    let (nonce, phase) = rekey.verification.as_ref().map_or((&rekey.nonce, "generation"), |nonce| (nonce, "verify"));
+    if context.params.string("nonce")?.unwrap_or_default() != *nonce {
+        return Err(Refusal::malformed("incorrect nonce supplied; the nonce is shown by the status of the rekey"));
+    }
+    if holds(&rekey.keys, &key) {
+        return Err(Refusal::malformed(format!("given key has already been provided during this {phase} operation")));
+    }
+    rekey.keys.push(key);
+    Ok((rekey.keys.len() >= usize::from(threshold)).then(|| std::mem::take(&mut rekey.keys)))
+}
+
+/// Writes the change. The ceremony ends whatever the outcome, because an unknown outcome may have changed the seals.
+async fn commit(context: &Context<'_>, current: &mut Option<Rekey>) -> Result<(), Refusal> {
+    let Rekey { change, record, .. } = current.take().ok_or_else(|| Refusal::internal("no rekey to commit"))?;
+    context
+        .note(|facts| facts.object = Some(if change.set.or(change.remove).is_some() { "seal" } else { "seal check" }));
+    let decide = |draft: &mut Draft<'_>| {
+        let members = key_files::members(context.worker, draft)?;
+        Ok(Seals::edit(draft, |seals| seals.apply(&change, record.as_ref(), &members))?)
+    };
+    context.write(decide).await?;
+    tracing::info!(%change, with = %change.with, "a rekey is complete");
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! The last part of a restore, once the node is unsealed: the state becomes that of a new cluster of this node alone.
+//!
+//! The node serves nothing until it is done. Every step can be repeated after a crash.
+
+use std::cell::RefCell;
+
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::identity::token;
+use keyward_core::identity::token::reaper::REAP_ROWS_MAX;
+use keyward_core::runtime::pause::Restored;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Table;
+use keyward_model::event::EventKind;
+use keyward_node::key_file;
+use keyward_peers::recovery::{Recovery, Restore};
+use keyward_peers::rows;
+use keyward_state::{Draft, seal};
+
+/// The format of the data from which on every node refuses revoked batch tokens.
+const REVOKED_FORMAT: u32 = 4;
+
+/// Finishes the restore. `false`: call it again.
+///
+/// # Errors
+/// Something cannot be written.
+pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> Result<bool, Refusal> {
+    let app = &worker.app;
+    // Batch tokens are dated in seconds: none may be issued in the second whose tokens are revoked.
+    let too_soon = restore.revoke_tokens && app.barrier.now().seconds() == recovery.at.seconds();
+    if too_soon || app.store.installed() != Some(recovery.index) {
+        return Ok(false);
+    }
+    if seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?.cluster != recovery.cluster {
+        renew_identity(worker, recovery, restore).await?;
+    }
+    let revoked = facts(worker, EventKind::TokenRevoked, "all tokens");
+    while restore.revoke_tokens && worker.write(&revoked, revoke_some).await?.0 {}
+    let alone = app.cluster.leave().and_then(|()| app.cluster.recovered());
+    alone.map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
+    tracing::warn!(
+        cluster = %recovery.cluster,
+        "the restore is complete; this cluster calls no other system until `keyward operator resume`"
+    );
+    Ok(true)
+}
+
+/// One command: the old members, their authority and their join tokens go, and the pause begins.
+async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) -> Result<(), Refusal> {
+    let (app, keys) = (&worker.app, worker.app.barrier.keyring()?);
+    let mut seals = seal::records(worker.reader())?;
+    if restore.sealed && seals.iter().any(seal::restore::is_of_a_node) {
+        let entropy = app.barrier.entropy();
+        let own = key_file::ensure(&app.config, entropy).map_err(|error| Refusal::malformed(error.to_string()))?;
+        seals = seal::restore::adopted(&seals, (&keys.root, keys.domain()), app.cluster.node(), [own], entropy)?;
+    }
+    let earlier = Restored::load(worker.reader())?.and_then(|earlier| earlier.revoked_until_s);
+    let revoked_until_s = earlier.max(restore.revoke_tokens.then(|| recovery.at.seconds()));
+    let restored = Restored { at: recovery.at, backup: restore.backup, paused: true, revoked_until_s };
+    let decide = |draft: &mut Draft<'_>| {
+        for (number, _) in rows::draft_nodes(draft)? {
+            draft.remove(Table::Config, &rows::node_key(number))?;
+        }
+        rows::remove_authority(draft)?;
+        rows::remove_tokens(draft)?;
+        seal::restore::put(draft, &seals)?;
+        seal::rename_cluster(draft, recovery.cluster)?;
+        if restore.revoke_tokens {
+            formats::demand(draft, REVOKED_FORMAT)?;
+        }
+        restored.put(draft)
+    };
+    worker.write(&facts(worker, EventKind::SysConfig, "cluster"), decide).await.map(drop)
+}
+
+/// Removes as many tokens as one command takes. Returns whether there were any.
+fn revoke_some(draft: &mut Draft<'_>) -> Result<bool, Refusal> {
+    let (keys, mut left) = (draft.keys_below(Table::Tokens, &[], None, REAP_ROWS_MAX)?, REAP_ROWS_MAX);
+    for key in &keys {
+        token::revoke_some(draft, key, &mut left)?;
+    }
+    Ok(!keys.is_empty())
+}
+
+fn facts(worker: &Worker, kind: EventKind, object: &'static str) -> RefCell<Facts> {
+    let mut facts = Facts::of_server(&worker.app.barrier);
+    facts.set(kind, "restore", "system");
+    facts.object = Some(object);
+    RefCell::new(facts)
+}

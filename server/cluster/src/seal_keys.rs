@@ -1,0 +1,98 @@
+//! What init, unseal, rekey and root generation share: the parameters that name seals and carry keys, and the proof of keys.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_crypto::{CryptoError, RootKey};
+use keyward_model::SecretBytes;
+use keyward_state::seal::{OpenError, SealName, Seals};
+use serde_json::Value;
+
+/// Vault's words for keys that do not open a seal.
+pub const WRONG: &str = "invalid key: failed to decrypt keys from storage: cipher: message authentication failed";
+
+/// The seal that a parameter names.
+pub fn named(context: &Context<'_>, field: &str) -> Result<Option<SealName>, Refusal> {
+    let text = context.params.string(field)?.filter(|text| !text.is_empty());
+    Ok(text.map(|text| SealName::parse(&text)).transpose()?)
+}
+
+/// The parameter `key`, as a key of `seal`.
+pub(super) fn given(context: &Context<'_>, seal: SealName) -> Result<SecretBytes, Refusal> {
+    let text = context.params.string("key")?.filter(|key| !key.is_empty());
+    parse(&text.ok_or_else(|| Refusal::malformed("'key' must be specified in request body as JSON"))?, seal)
+}
+
+/// A key of `seal`: a passphrase as it is, any other in hex or base64.
+pub fn parse(text: &str, seal: SealName) -> Result<SecretBytes, Refusal> {
+    if seal == SealName::Passphrase {
+        return Ok(SecretBytes::new(text.as_bytes().to_vec()));
+    }
+    let key = decoded(text)?;
+    match key.expose().len() {
+        0..16 => Err(Refusal::malformed("invalid key: key is shorter than minimum 16 bytes")),
+        16..=33 => Ok(key),
+        _ => Err(Refusal::malformed("invalid key: key is longer than maximum 33 bytes")),
+    }
+}
+
+/// Bytes in hex or base64.
+pub fn decoded(text: &str) -> Result<SecretBytes, Refusal> {
+    let bytes = hex::decode(text).ok().filter(|bytes| bytes.len() > 1).or_else(|| STANDARD.decode(text).ok());
+    bytes.map(SecretBytes::new).ok_or_else(|| Refusal::malformed("'key' must be a valid hex or base64 string"))
+}
+
+/// Puts new shares into an answer: in hex as `field`, and in base64.
+pub fn disclose(body: &mut Value, field: &str, shares: &[SecretBytes]) {
+    body[field] = shares.iter().map(|share| hex::encode(share.expose())).collect();
+    body[format!("{field}_base64")] = shares.iter().map(|share| STANDARD.encode(share.expose())).collect();
+}
+
+/// The root key, or `None` if `keys` are not those of the seal. A passphrase takes long, so this runs beside the event loop.
+pub async fn unlock(seals: &Seals, name: SealName, keys: Vec<SecretBytes>) -> Result<Option<RootKey>, Refusal> {
+    let seals = seals.clone();
+    match blocking(move || seals.unlock(name, &keys)).await? {
+        Ok(root) => Ok(Some(root)),
+        Err(OpenError::Seal(CryptoError::WrongKey | CryptoError::Integrity)) => Ok(None),
+        Err(OpenError::Keys(error)) => Err(error.into()),
+        Err(other) => Err(Refusal::malformed(other.to_string())),
+    }
+}
+
+/// Runs slow work beside the event loop.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| Refusal::internal(format!("seal: {error}")))
+}
+
+/// Shares that can be made of one key.
+const SHARES_MAX: i64 = 255;
+
+pub fn bad_shape(why: &str) -> Refusal {
+    Refusal::malformed(format!("invalid seal configuration: {why}"))
+}
+
+/// Shares and threshold as asked for; `None` if neither was.
+pub fn shape(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
+    let pgp = context.params.strings(if shares == "secret_shares" { "pgp_keys" } else { "recovery_pgp_keys" })?;
+    let (asked, needed) = (context.params.int(shares)?, context.params.int(threshold)?);
+    if asked.is_none() && needed.is_none() {
+        return Ok(None);
+    }
+    let (asked, needed) = (asked.unwrap_or(0), needed.unwrap_or(0));
+    let wrong = [
+        (asked < 1, "shares must be at least one"),
+        (needed < 1, "threshold must be at least one"),
+        (asked > 1 && needed == 1, "threshold must be greater than one for multiple shares"),
+        (asked > SHARES_MAX, "shares must be less than 256"),
+        (needed > SHARES_MAX, "threshold must be less than 256"),
+        (needed > asked, "threshold cannot be larger than shares"),
+    ];
+    if let Some((_, why)) = wrong.iter().find(|(wrong, _)| *wrong) {
+        return Err(bad_shape(why));
+    }
+    if pgp.is_some_and(|keys| !keys.is_empty()) {
+        return Err(bad_shape("keys encrypted to PGP keys are not offered; leave pgp_keys out"));
+    }
+    Ok(u8::try_from(asked).ok().zip(u8::try_from(needed).ok()))
+}

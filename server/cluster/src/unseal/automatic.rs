@@ -1,0 +1,109 @@
+//! The key file: a key for the seal, read at start or drawn where there is none yet.
+
+use std::path::Path;
+
+use keyward_core::error::Refusal;
+use keyward_crypto::{CryptoError, KeyFileSeal};
+use keyward_model::Id;
+use keyward_node::config::Config;
+use keyward_node::key_file;
+use keyward_node::key_file::KeyFileError;
+use keyward_state::seal::{self, OpenError, Seals};
+use keyward_state::{Barrier, StateError};
+use keyward_storage::{Store, StoreError};
+
+/// What opens a node whose key file is lost.
+const OTHER_KEYS: &str =
+    "another seal's keys, another member's key file, or the recovery shares: keyward operator unseal";
+
+/// Why the key file does not unseal the node.
+#[derive(Debug, thiserror::Error)]
+pub enum UnsealError {
+    /// The key file is missing or wrong; the text says what to do.
+    #[error("{0}")]
+    Seal(String),
+    /// The key file cannot be read.
+    #[error(transparent)]
+    KeyFile(#[from] KeyFileError),
+    /// The state database cannot be opened.
+    #[error(transparent)]
+    Storage(#[from] StoreError),
+    /// The seals cannot be read.
+    #[error("start failed: {0:?}")]
+    State(Refusal),
+}
+
+impl From<StateError> for UnsealError {
+    fn from(error: StateError) -> Self {
+        Self::State(error.into())
+    }
+}
+
+/// Opens the keyring with this node's key file, if the installation is sealed by it.
+///
+/// # Errors
+/// The file is missing, or does not open what it should.
+pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, node: Id) -> Result<(), UnsealError> {
+    let reader = store.reader()?;
+    let records = seal::records(&reader)?;
+    if !records.iter().any(|record| record.opens_at_start(node)) {
+        return Ok(());
+    }
+    let path = config.key_file();
+    let has_other = records.iter().any(|record| !record.opens_at_start(node));
+    if !path.exists() && has_other {
+        tracing::error!(
+            "{}: the key file is missing; the server starts sealed\n\
+             put the file back (or set seal.key_file to where it is) and restart, or, if it is lost, give {OTHER_KEYS}",
+            path.display()
+        );
+        return Ok(());
+    }
+    if !path.exists() {
+        return Err(UnsealError::Seal(format!(
+            "{}: the key file is missing, and this installation is sealed by it\nput it back, or set seal.key_file to where it is",
+            path.display()
+        )));
+    }
+    let key = key_file::ensure(config, barrier.entropy())?;
+    let open = |key| seal::open(&reader, &KeyFileSeal::new(key), false, node);
+    let is_wrong = |opened: &Result<_, _>| matches!(opened, Err(OpenError::Seal(CryptoError::WrongKey)));
+    let mut opened = open(key);
+    // The node may have stopped between writing a new key file and storing its record.
+    if is_wrong(&opened)
+        && let Some(old) = key_file::replaced(&path)
+    {
+        opened = open(old);
+    }
+    if is_wrong(&opened) && Seals::load(&reader)?.awaits(node) {
+        tracing::error!(
+            "{}: the new key file is not enrolled yet; the server starts sealed\ngive the old key file, {OTHER_KEYS}",
+            path.display()
+        );
+        return Ok(());
+    }
+    let opened = opened.map_err(|error| {
+        let mut text = format!("{}: {error}", path.display());
+        if matches!(error, OpenError::Seal(CryptoError::WrongKey)) {
+            text += "\nput the key file of this data folder there, or set seal.key_file to where it is";
+            if has_other {
+                text += &format!("; if it is lost, move this one away, start again, and give {OTHER_KEYS}");
+            }
+        }
+        UnsealError::Seal(text)
+    })?;
+    Ok(barrier.unseal(opened, store)?)
+}
+
+/// The kind of seal that the installation in a data folder has, whose server is stopped; `None` where there is none yet.
+///
+/// # Errors
+/// The state database cannot be read.
+pub fn kind_in_folder(data: &Path) -> Result<Option<String>, UnsealError> {
+    let state = data.join("state");
+    if !state.exists() {
+        return Ok(None);
+    }
+    let reader = Store::open(&state, &keyward_storage::Options::default())?.reader()?;
+    Ok(seal::records(&reader)?.into_iter().find(|record| !record.recovery).map(|record| record.kind))
+}

@@ -1,0 +1,147 @@
+//! Audit records of reads and rejected requests.
+//!
+//! The records of one event-loop turn are appended with one write and one flush; each request waits for its own.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use keyward_audit::{Batch, Journal, JournalError};
+use keyward_model::event::Event;
+use keyward_state::Committed;
+use sha2::Digest as _;
+
+use crate::error::Refusal;
+use crate::error::failure::Failure;
+/// Proof that the audit record of what is about to be released is durable.
+///
+/// A [`Recorder`] makes one, a committed command, and for the one listed exception [`Receipt::of_open_status`]; so nothing
+/// else that demands a receipt can be had without a record.
+#[derive(Debug)]
+pub struct Receipt(());
+
+impl Receipt {
+    /// The listed exception: status that says nothing of any secret, needs no token, and is asked every second by load
+    /// balancers (`sys/health`, `sys/seal-status`, `sys/leader`, reading `sys/init` and `sys/generate-root`).
+    pub(crate) fn of_open_status() -> Self {
+        Self(())
+    }
+
+    /// The intent of a committed command is durable with the command.
+    pub fn of_commit(_: &Committed) -> Self {
+        Self(())
+    }
+}
+
+/// Records that share one flush, give or take those of one turn; more would only make the first of them wait.
+const SHARED_MAX: usize = 32;
+
+/// Appends the records of one worker: all of one event-loop turn with one write and one flush.
+pub struct Recorder {
+    journal: Arc<Journal>,
+    failure: Arc<Failure>,
+    batch: RefCell<Batch>,
+    flight: RefCell<Rc<Flight>>,
+    scheduled: Cell<bool>,
+    /// Flushes that this worker waits for.
+    flushing: Cell<u32>,
+}
+
+/// The requests that wait for the same flush.
+#[derive(Default)]
+struct Flight {
+    done: Cell<Option<bool>>,
+    waiting: RefCell<Vec<Waker>>,
+}
+
+impl Recorder {
+    /// A recorder for the current thread.
+    pub fn new(journal: Arc<Journal>, failure: Arc<Failure>) -> Rc<Self> {
+        let journal_batch = journal.batch();
+        Rc::new(Self {
+            journal,
+            failure,
+            batch: RefCell::new(journal_batch),
+            flight: RefCell::new(Rc::new(Flight::default())),
+            scheduled: Cell::new(false),
+            flushing: Cell::new(0),
+        })
+    }
+
+    /// Makes `event` durable. The flush runs as a task queued behind everything that is ready in this turn, so that
+    /// requests which arrive together share it.
+    ///
+    /// # Errors
+    /// [`Refusal::AuditUnavailable`]: nothing may be released.
+    pub fn record(self: &Rc<Self>, event: &Event<'_>) -> impl Future<Output = Result<Receipt, Refusal>> + use<> {
+        self.batch.borrow_mut().push(event);
+        let flight = Rc::clone(&self.flight.borrow());
+        if !self.scheduled.replace(true) {
+            let recorder = Rc::clone(self);
+            tokio::task::spawn_local(async move { recorder.flush().await });
+        }
+        poll_fn(move |context| match flight.done.get() {
+            Some(true) => Poll::Ready(Ok(Receipt(()))),
+            Some(false) => Poll::Ready(Err(Refusal::AuditUnavailable)),
+            None => {
+                flight.waiting.borrow_mut().push(context.waker().clone());
+                Poll::Pending
+            }
+        })
+    }
+
+    async fn flush(&self) {
+        let mut seen = 0;
+        // As long as each look at the event loop brings more, those share the flush.
+        while (seen + 1..SHARED_MAX).contains(&self.batch.borrow().len()) {
+            seen = self.batch.borrow().len();
+            tokio::task::yield_now().await;
+        }
+        self.scheduled.set(false);
+        let flight = self.flight.replace(Rc::default());
+        let durable = match self.append().await {
+            Ok(()) => true,
+            Err(JournalError::Fatal(error)) => {
+                self.failure.stop(&format!("the audit journal could not be flushed: {error}"));
+                false
+            }
+            Err(error) => {
+                tracing::error!(error = %error, "audit records could not be written: the requests are refused");
+                false
+            }
+        };
+        flight.done.set(Some(durable));
+        for waker in flight.waiting.take() {
+            waker.wake();
+        }
+    }
+
+    /// A record that is alone is flushed here, since handing it over takes as long as the flush. Where there are several,
+    /// this thread has more to do than to wait for the disk.
+    async fn append(&self) -> Result<(), JournalError> {
+        let flushed = {
+            let mut batch = self.batch.borrow_mut();
+            let alone = batch.len() == 1 && self.flushing.get() == 0;
+            let appended = if alone {
+                self.journal.append(&mut batch).map(|()| None)
+            } else {
+                self.journal.append_shared(&mut batch).map(Some)
+            };
+            batch.clear();
+            appended?
+        };
+        let Some(flushed) = flushed else { return Ok(()) };
+        self.flushing.set(self.flushing.get() + 1);
+        let flushed = flushed.await;
+        self.flushing.set(self.flushing.get() - 1);
+        flushed
+    }
+}
+
+impl std::fmt::Debug for Recorder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Recorder").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,85 @@
+//! How the audit names a secret or a policy: by a keyed reference, made of its canonical URI.
+
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::{Form, escape, is_alias, unescape};
+use keyward_state::keys::Keys;
+use keyward_wire::fields::Params;
+
+/// How the URIs of secrets begin that this server made; others have the scheme of their mount.
+pub const SECRETS: &str = "keyward+kv2://";
+/// How those of policies begin.
+pub const POLICIES: &str = "keyward+policy://";
+/// How those of users and roles begin, which are at the mount of their log-in method: `keyward+login://userpass/alice`.
+pub const LOGINS: &str = "keyward+login://";
+
+/// The reference of what is at `path` of a mount, which is given with its slash. A folder's path ends with one, too.
+pub fn reference(keys: &Keys, scheme: &str, mount: &str, path: &str) -> String {
+    keys.references.resource_ref(&uri(scheme, mount, path))
+}
+
+/// How records name what a canonical URI names: the secret, and within it the key and version.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct References {
+    /// Of the secret: `rr1.…`.
+    pub resource: String,
+    /// Of the whole URI: `pr1.…`.
+    pub pointer: String,
+}
+
+/// The references of a canonical URI.
+pub fn of_uri(keys: &Keys, uri: &str) -> References {
+    let base = uri.find(['#', '?']).map_or(uri, |end| &uri[..end]);
+    References { resource: keys.references.resource_ref(base), pointer: keys.references.pointer_ref(uri) }
+}
+
+/// The URI that references are made of. Names that no secret URI covers are escaped in the same way.
+pub fn uri(scheme: &str, mount: &str, path: &str) -> String {
+    let mut uri = String::with_capacity(scheme.len() + mount.len() + path.len());
+    uri.push_str(scheme);
+    escape(mount, &mut uri);
+    escape(path, &mut uri);
+    uri
+}
+
+/// What records call a thing: the text of today's references, then that of earlier releases, if it differs.
+pub type Forms = (String, Option<String>);
+
+/// Both texts for what is at `path` of a mount. Earlier releases did not escape the path.
+pub fn forms(scheme: &str, mount: &str, path: &str) -> Forms {
+    let (now, before) = (uri(scheme, mount, path), [scheme, mount, path].concat());
+    let differs = before != now;
+    (now, differs.then_some(before))
+}
+
+/// Both texts for what somebody names: a URI, also with a key or version and also one that is not escaped, or a secret by its
+/// mount and path.
+pub fn forms_of(name: &str) -> Forms {
+    let Some(scheme) = name.find("://").map(|at| at + 3) else {
+        return forms(SECRETS, "", name.trim_start_matches('/'));
+    };
+    let name = SecretUri::parse(name, Form::Secret).map_or_else(|_| name.to_owned(), |uri| uri.base());
+    let (scheme, path) = name.split_at_checked(scheme).unwrap_or((SECRETS, &name));
+    forms(scheme, "", &unescape(path).unwrap_or_else(|| path.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_have_the_texts_of_all_releases() {
+        for (name, now, before) in [
+            ("secret/app", "keyward+kv2://secret/app", None),
+            ("/secret/app/", "keyward+kv2://secret/app/", None),
+            ("keyward+kv2://secret/app#password?version=2", "keyward+kv2://secret/app", None),
+            ("keyward+policy://ci", "keyward+policy://ci", None),
+            ("secret/my app", "keyward+kv2://secret/my%20app", Some("keyward+kv2://secret/my app")),
+            ("keyward+kv2://secret/my app", "keyward+kv2://secret/my%20app", Some("keyward+kv2://secret/my app")),
+            ("keyward+kv2://secret/my%20app", "keyward+kv2://secret/my%20app", Some("keyward+kv2://secret/my app")),
+            ("secret/my%20app", "keyward+kv2://secret/my%2520app", Some("keyward+kv2://secret/my%20app")),
+            ("team/kv/\u{e4}", "keyward+kv2://team/kv/%C3%A4", Some("keyward+kv2://team/kv/\u{e4}")),
+        ] {
+            assert_eq!(forms_of(name), (now.to_owned(), before.map(str::to_owned)), "{name}");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! What a caller may do: ACL policies, Cedar rules, and the authorization for one operation on one secret.
+
+pub mod decision;
+pub mod grants;
+pub mod rights;
+pub mod secret;

@@ -1,0 +1,62 @@
+//! Who asks, as rules know it: made of the token, whom it stands for, and the groups of both.
+
+use keyward_cedar::{Principal, PrincipalKind};
+
+use crate::error::Refusal;
+use crate::identity::subjects::identity::Identity;
+use crate::identity::token::Session;
+use crate::runtime::worker::Worker;
+use crate::tables::Tables;
+
+/// Log-in methods of people.
+const OF_PEOPLE: &[&str] = &["userpass", "ldap", "oidc"];
+/// The name of a program says where it runs: `service:<environment>:<name>`.
+const SERVICE: &str = "service:";
+
+/// The principal behind a token. `identity` is what the token has from whom it stands for.
+pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: &Tables) -> Principal {
+    let token = &session.token;
+    let subject = identity.map(|identity| &identity.subject);
+    let entity = subject.and_then(|subject| subject.entity.as_ref());
+    let name = match entity {
+        Some(entity) => entity.name.clone(),
+        None if token.accessor.is_empty() => format!("token:{}", session.name.hex),
+        None => format!("token:{}", token.accessor),
+    };
+    let is_of_people = |accessor: &str| OF_PEOPLE.iter().any(|kind| accessor.starts_with(&format!("auth_{kind}_")));
+    let kind = match &token.login {
+        Some(login) => tables
+            .mounts
+            .iter()
+            .find(|mount| mount.id == login.mount)
+            .is_some_and(|mount| OF_PEOPLE.contains(&&*mount.kind)),
+        // A token that a person made is that person's, too.
+        None => entity.is_some_and(|entity| entity.aliases.iter().any(|alias| is_of_people(&alias.mount_accessor))),
+    };
+    let own = token.policies.iter();
+    let policies = own.chain(identity.into_iter().flat_map(|identity| &identity.policies));
+    let teams: Vec<String> =
+        subject.into_iter().flat_map(|subject| &subject.groups).map(|group| group.name.clone()).collect();
+    let mut groups: Vec<String> = policies.map(|name| format!("policy:{name}")).chain(teams.iter().cloned()).collect();
+    groups.sort_unstable();
+    groups.dedup();
+    Principal {
+        tenant: None,
+        kind: if kind { PrincipalKind::User } else { PrincipalKind::Workload },
+        environment: name.strip_prefix(SERVICE).and_then(|rest| rest.split_once(':')).map(|(at, _)| at.to_owned()),
+        name,
+        groups,
+        teams,
+        disabled: identity.is_some_and(|identity| !identity.open),
+    }
+}
+
+impl Worker {
+    /// The principal behind a token.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn principal(&self, session: &Session) -> Result<Principal, Refusal> {
+        Ok(principal(session, self.identity(session)?.as_deref(), &*self.tables()?))
+    }
+}

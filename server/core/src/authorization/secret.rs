@@ -1,0 +1,259 @@
+//! The authorization for one operation on one secret, which every call of the [secret store](keyward_secrets::store) takes.
+//!
+//! An [`Authorization`] contains the operation, with its version and payload. The store executes what it contains and nothing
+//! else, so a handler cannot use it for another secret, version or value.
+//!
+//! | source | for |
+//! |---|---|
+//! | [`Context::authorization`](crate::pipeline::context::Context::authorization) | the request that the enforcement point permitted |
+//! | [`Authorizer`] | further secrets of a request: bulk items, search results, events |
+//! | [`OperatorAuthorization`] | work on a whole mount: migration, import, upgrade, removal, `audit/resolve` |
+//!
+//! ```
+//! use crate::authorization::secret::{Authorization, Read};
+//! fn path<'a>(authorization: &'a Authorization<'_, Read>) -> &'a str {
+//!     authorization.path()
+//! }
+//! ```
+//!
+//! The operation cannot be replaced:
+//!
+//! ```compile_fail
+//! use crate::authorization::secret::{Authorization, Read};
+//! fn widen(authorization: &mut Authorization<'_, Read>, other: Read) {
+//!     authorization.operation = other;
+//! }
+//! ```
+
+mod authorizer;
+mod change;
+mod operation;
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::fmt;
+use std::sync::Arc;
+
+use keyward_model::Id;
+use keyward_model::event::EventOutcome;
+use keyward_policy::{KeysFilter, Operation};
+
+pub use self::authorizer::Authorizer;
+pub use self::change::{Change, Lifecycle, Versions};
+pub use self::operation::{KvRequest, KvRoute, List, Read, ReadMetadata, Reason, SecretOperation, VersionSelector};
+use crate::audit::record::Facts;
+use crate::error::Refusal;
+use crate::identity::token::Session;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Mount;
+
+/// Authorizes the operation `O` on one secret or folder.
+pub struct Authorization<'a, O> {
+    worker: &'a Worker,
+    /// `None` for the server's own work.
+    authorizer: Option<Authorizer<'a>>,
+    mount: Cow<'a, Arc<Mount>>,
+    path: Cow<'a, str>,
+    /// The id that the secret must have, if the request named it by its id.
+    secret_id: Option<Id>,
+    operation: O,
+    terms: Terms,
+    facts: &'a RefCell<Facts>,
+}
+
+/// The limits that come with a decision.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Terms {
+    /// Whether a rule permits the operation without any ACL policy. `None` if that is not known.
+    pub(crate) by_rule: Option<bool>,
+    /// Whether an ACL policy allows it.
+    pub(crate) by_acl: bool,
+    /// `Create` or `Update`, if the caller may do only one of them.
+    pub(crate) only: Option<Operation>,
+    /// See [`Authorization::needs_read`].
+    pub(crate) needs_read: bool,
+    /// With the path that was listed, which its template refers to.
+    pub(crate) keys_filter: Option<Box<(KeysFilter, String)>>,
+    /// Of `detailed-metadata/`: whether the ACL rule names that route, and so grants the metadata.
+    pub(crate) detailed: Option<bool>,
+    pub(crate) pagination_limit: Option<u64>,
+    /// The generation of the mount table in which the mount was found.
+    pub(crate) mounts_generation: Option<u64>,
+}
+
+impl<'a, O> Authorization<'a, O> {
+    /// The worker of this thread.
+    pub fn worker(&self) -> &'a Worker {
+        self.worker
+    }
+
+    /// Decides about further secrets for the same caller. `None` for the server's own work.
+    pub fn authorizer(&self) -> Option<Authorizer<'a>> {
+        self.authorizer
+    }
+
+    /// The caller; `None` for the server's own work.
+    pub fn session(&self) -> Option<&'a Arc<Session>> {
+        self.authorizer.map(Authorizer::session)
+    }
+
+    /// The mount of the secret.
+    pub fn mount(&self) -> &Arc<Mount> {
+        &self.mount
+    }
+
+    /// The path below the mount. A folder's path ends with a slash; that of the mount itself is empty.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// The id that the secret must have, if the request named it by its id.
+    pub fn secret_id(&self) -> Option<Id> {
+        self.secret_id
+    }
+
+    /// The authorized operation.
+    pub fn operation(&self) -> &O {
+        &self.operation
+    }
+
+    /// The fields of the operation's audit record.
+    pub fn facts(&self) -> &'a RefCell<Facts> {
+        self.facts
+    }
+
+    /// The generation of the mount table in which the mount was found, if that is known.
+    pub fn mounts_generation(&self) -> Option<u64> {
+        self.terms.mounts_generation
+    }
+
+    /// Makes the audit record of an outcome durable, for operations whose record no command carries.
+    ///
+    /// # Errors
+    /// The refusal in `outcome`, or that the record cannot be written.
+    pub async fn record<T>(&self, outcome: Result<T, Refusal>) -> Result<T, Refusal> {
+        let (kind, code) = match &outcome {
+            Ok(_) => (EventOutcome::Success, None),
+            Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code)),
+            Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code)),
+        };
+        let recorded = self.worker.record(&self.facts.borrow(), kind, code);
+        let begun = self.facts.borrow().progress.begun;
+        recorded.await.map_err(|refusal| if begun { Refusal::OutcomeUnknown } else { refusal })?;
+        outcome
+    }
+}
+
+impl Authorization<'_, Change> {
+    /// Whether the caller may do only one of `create` and `update`, so that the existence of the secret decides.
+    pub fn depends_on_existence(&self) -> bool {
+        self.terms.only.is_some()
+    }
+
+    /// Whether the caller may create the secret, but not change it.
+    pub fn is_create_only(&self) -> bool {
+        self.terms.only == Some(Operation::Create)
+    }
+
+    /// Whether the change rests on the caller's right to read the present value.
+    pub fn needs_read(&self) -> bool {
+        self.terms.needs_read
+    }
+}
+
+impl Authorization<'_, List> {
+    /// Whether the filter of the ACL rule that allows the listing lets a name through.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn shows(&self, name: &str) -> Result<bool, Refusal> {
+        let Some(((filter, listed), authorizer)) = self.terms.keys_filter.as_deref().zip(self.authorizer) else {
+            return Ok(true);
+        };
+        Ok(authorizer.rights()?.show(filter, listed, name))
+    }
+
+    /// The names that it [shows](Self::shows).
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub async fn filter_names(&self, names: Vec<String>) -> Result<Vec<String>, Refusal> {
+        if self.terms.keys_filter.is_none() {
+            return Ok(names);
+        }
+        let mut shown = Vec::with_capacity(names.len());
+        for name in names {
+            if self.shows(&name)? {
+                shown.push(name);
+            }
+            // Rules may be evaluated for each name.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(shown)
+    }
+
+    /// Whether an ACL policy allows the listing, and not only a rule.
+    pub fn is_by_acl(&self) -> bool {
+        self.terms.by_acl
+    }
+
+    /// Whether it is for `detailed-metadata/`.
+    pub fn includes_metadata(&self) -> bool {
+        self.terms.detailed.is_some()
+    }
+
+    /// Whether a policy grants `detailed-metadata/` by name. As in OpenBao, that includes the metadata of the listed secrets.
+    pub fn grants_metadata(&self) -> bool {
+        self.terms.detailed == Some(true)
+    }
+
+    /// The page size that the ACL rule sets.
+    pub fn pagination_limit(&self) -> Option<usize> {
+        self.terms.pagination_limit.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit > 0)
+    }
+}
+
+/// Without the path and the payload.
+impl<O> fmt::Debug for Authorization<'_, O> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Authorization").field("mount", &self.mount.id).finish_non_exhaustive()
+    }
+}
+
+/// Authorizes work on all secrets of one mount. An operator starts it with a right on an operator's path, and the server may
+/// continue it in a job. No value reaches the operator.
+#[derive(Clone, Copy, Debug)]
+pub struct OperatorAuthorization {
+    mount: Id,
+}
+
+impl OperatorAuthorization {
+    /// Asks no policy. Clippy refuses each call that does not say which decision it rests on.
+    pub const fn assume(mount: Id) -> Self {
+        Self { mount }
+    }
+
+    /// The id of the mount.
+    pub const fn mount(self) -> Id {
+        self.mount
+    }
+
+    /// Narrows it to one operation on one secret.
+    ///
+    /// # Errors
+    /// `mount` is another mount.
+    pub fn authorize<'a, O>(
+        self,
+        worker: &'a Worker,
+        mount: &'a Arc<Mount>,
+        path: &'a str,
+        operation: O,
+        facts: &'a RefCell<Facts>,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        if mount.id != self.mount {
+            return Err(Refusal::internal("an operator's authorization was used for another mount"));
+        }
+        let (mount, path, terms) = (Cow::Borrowed(mount), Cow::Borrowed(path), Terms::default());
+        Ok(Authorization { worker, authorizer: None, mount, path, secret_id: None, operation, terms, facts })
+    }
+}

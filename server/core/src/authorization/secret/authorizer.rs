@@ -1,0 +1,466 @@
+//! Decisions about secrets other than the one in a request's path.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use keyward_cedar::{Decision, Effect, Sender};
+use keyward_model::SecretUri;
+use keyward_policy::{Ask, Operation, Verdict};
+
+use super::{Authorization, Change, KvRequest, KvRoute, Read, Reason, SecretOperation, Terms, VersionSelector};
+use crate::audit::denial::Outcome;
+use crate::audit::record::Facts;
+use crate::audit::references;
+use crate::authorization::decision;
+use crate::authorization::rights::Rights;
+use crate::error::{Problem, Refusal};
+use crate::identity::token::Session;
+use crate::request::question::Question;
+use crate::request::{Face, Request};
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Mount;
+
+/// Decides for one caller, in the circumstances of one request.
+#[derive(Clone, Copy, Debug)]
+pub struct Authorizer<'a> {
+    worker: &'a Worker,
+    session: &'a Arc<Session>,
+    request: &'a Request,
+    sender: Sender,
+    purpose: Option<&'a str>,
+    facts: &'a RefCell<Facts>,
+}
+
+/// A secret or folder, by the names that policies use. The mount need not exist.
+#[derive(Clone, Copy)]
+struct Resource<'r> {
+    /// Without a slash at its end.
+    mount: &'r str,
+    versioned: bool,
+    path: &'r str,
+}
+
+/// The result of a decision.
+struct Decided {
+    outcome: Outcome,
+    /// Whether a policy or rule refuses it, as opposed to none permitting it.
+    refused: bool,
+    /// The route that decided.
+    route: KvRoute,
+    rules: Option<Decision>,
+    terms: Terms,
+}
+
+impl<'r> Resource<'r> {
+    fn of(mount: &'r Mount, path: &'r str) -> Self {
+        Self { mount: mount.path.trim_end_matches('/'), versioned: mount.has_uris(), path }
+    }
+
+    fn acl_path(self, route: KvRoute) -> String {
+        let Self { mount, path, .. } = self;
+        if self.versioned { format!("{mount}/{}/{path}", route.family) } else { format!("{mount}/{path}") }
+    }
+
+    fn question<'q>(self, operation: &'q impl SecretOperation, route: KvRoute) -> Question<'q>
+    where
+        'r: 'q,
+    {
+        Question {
+            action: operation.action(),
+            scheme: None,
+            mount: self.mount.into(),
+            path: self.path.into(),
+            key: operation.key().map(Cow::Borrowed),
+            selector: operation.selector(),
+            purpose: None,
+            sender: Sender::Unbound,
+            acl: (route.verb, self.acl_path(route).into()),
+        }
+    }
+}
+
+impl<'a> Authorizer<'a> {
+    /// The authorization for an operation that the enforcement point has already permitted. It checks no policy.
+    pub(crate) fn permitted<O>(
+        self,
+        mount: &'a Arc<Mount>,
+        (path, secret_id): (&'a str, Option<Id>),
+        operation: O,
+        terms: Terms,
+    ) -> Authorization<'a, O> {
+        let (worker, facts, mount, path) = (self.worker, self.facts, Cow::Borrowed(mount), Cow::Borrowed(path));
+        Authorization { worker, authorizer: Some(self), mount, path, secret_id, operation, terms, facts }
+    }
+
+    /// For a caller that the enforcement point authenticated. `sender` is the proof that came with the request.
+    pub fn new(
+        worker: &'a Worker,
+        session: &'a Arc<Session>,
+        request: &'a Request,
+        sender: Sender,
+        facts: &'a RefCell<Facts>,
+    ) -> Self {
+        Self { worker, session, request, sender, purpose: None, facts }
+    }
+
+    /// With the purpose that the caller states.
+    #[must_use]
+    pub fn with_purpose(self, purpose: Option<&'a str>) -> Self {
+        Self { purpose, ..self }
+    }
+
+    /// For an operation that has an audit record of its own.
+    #[must_use]
+    pub fn with_record(self, facts: &'a RefCell<Facts>) -> Self {
+        Self { facts, ..self }
+    }
+
+    /// The worker of this thread.
+    pub fn worker(self) -> &'a Worker {
+        self.worker
+    }
+
+    /// The caller.
+    pub fn session(self) -> &'a Arc<Session> {
+        self.session
+    }
+
+    /// The fields of the audit record.
+    pub fn facts(self) -> &'a RefCell<Facts> {
+        self.facts
+    }
+
+    /// The caller's rights.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn rights(self) -> Result<Rights<'a>, Refusal> {
+        Ok(self.worker.rights(self.session)?.for_request(self.request, self.sender))
+    }
+
+    /// Decides about the secret that a URI names, and notes secret and decision in the audit record.
+    ///
+    /// # Errors
+    /// It is not allowed; or it is, and the URI names no mount.
+    pub fn authorize_uri<O: SecretOperation>(
+        self,
+        uri: &SecretUri,
+        operation: O,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        let (tables, path) = (self.worker.tables()?, uri.stored_path());
+        let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+        {
+            let mut facts = self.facts.borrow_mut();
+            let named = references::of_uri(&*self.worker.app.barrier.keyring()?, &uri.to_string());
+            facts.tell_secret(named);
+            if let Some(mount) = mount {
+                facts.provider = mount.keeper();
+            }
+        }
+        let no_mount = Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH);
+        if !tables.mounts.knows(&uri.scheme(), uri.mount()) {
+            return Err(no_mount);
+        }
+        let terms = self.demand(Resource { mount: uri.mount(), versioned: true, path: &path }, &operation)?;
+        Ok(self.authorization(mount.ok_or(no_mount)?, path, operation, terms))
+    }
+
+    /// The same for the secret at `path` of a mount.
+    ///
+    /// # Errors
+    /// It is not allowed.
+    pub fn authorize<O: SecretOperation>(
+        self,
+        mount: &Arc<Mount>,
+        path: &str,
+        operation: O,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        let named = mount.references(&*self.worker.app.barrier.keyring()?, path, None);
+        self.facts.borrow_mut().tell_secret(named);
+        let terms = self.demand(Resource::of(mount, path), &operation)?;
+        Ok(self.authorization(mount, path.to_owned(), operation, terms))
+    }
+
+    /// Decides whether a listing, search or event may include a secret or folder. Leaves the audit record as it is.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn try_authorize<O: SecretOperation>(
+        self,
+        mount: &Arc<Mount>,
+        path: &str,
+        operation: O,
+    ) -> Result<Option<Authorization<'a, O>>, Refusal> {
+        let Decided { outcome, terms, .. } = self.decide(Resource::of(mount, path), &operation, None)?;
+        Ok((outcome == Outcome::Allowed).then(|| self.authorization(mount, path.to_owned(), operation, terms)))
+    }
+
+    /// Whether a `deny`, a parameter rule or a forbidding rule refuses the operation. False also if nothing permits it.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn is_refused(self, mount: &Mount, path: &str, operation: &impl SecretOperation) -> Result<bool, Refusal> {
+        Ok(self.decide(Resource::of(mount, path), operation, None)?.refused)
+    }
+
+    fn authorization<O>(self, mount: &Arc<Mount>, path: String, operation: O, terms: Terms) -> Authorization<'a, O> {
+        let (mount, path) = (Cow::Owned(Arc::clone(mount)), Cow::Owned(path));
+        let Self { worker, facts, .. } = self;
+        Authorization { worker, authorizer: Some(self), mount, path, secret_id: None, operation, terms, facts }
+    }
+
+    fn demand(self, resource: Resource<'_>, operation: &impl SecretOperation) -> Result<Terms, Refusal> {
+        if let Some(purpose) = self.purpose {
+            self.facts.borrow_mut().tell_purpose(purpose);
+        }
+        let decided = self.decide(resource, operation, None)?;
+        self.note_rules(&decided)?;
+        self.conclude(resource, operation, decided)
+    }
+
+    /// Notes a refusal for the audit record and for its explanation.
+    fn conclude(
+        self,
+        resource: Resource<'_>,
+        operation: &impl SecretOperation,
+        decided: Decided,
+    ) -> Result<Terms, Refusal> {
+        let Some(refusal) = decided.outcome.refusal(Face::Native) else { return Ok(decided.terms) };
+        self.note_rules(&decided)?;
+        self.note_refused(resource, operation, decided.route);
+        Err(refusal)
+    }
+
+    fn note_rules(self, decided: &Decided) -> Result<(), Refusal> {
+        if let Some(rules) = &decided.rules {
+            let id = decision::id(self.request.id, self.request.received);
+            self.facts.borrow_mut().tell_decision(rules, self.worker.tables()?.rules.version, id);
+        }
+        Ok(())
+    }
+
+    fn note_refused(self, resource: Resource<'_>, operation: &impl SecretOperation, route: KvRoute) {
+        let question = Question {
+            action: operation.action(),
+            scheme: None,
+            mount: resource.mount.to_owned().into(),
+            path: resource.path.to_owned().into(),
+            key: operation.key().map(|key| key.to_owned().into()),
+            selector: operation.selector(),
+            purpose: None,
+            sender: self.sender,
+            acl: (route.verb, resource.acl_path(route).into()),
+        };
+        self.facts.borrow_mut().refused_question = Some(Arc::new(question));
+    }
+
+    /// The one decision behind all methods. With `by_rule`, the rules were asked the same question before.
+    fn decide<O: SecretOperation>(
+        self,
+        resource: Resource<'_>,
+        operation: &O,
+        by_rule: Option<bool>,
+    ) -> Result<Decided, Refusal> {
+        let rights = self.rights()?;
+        let verdicts = operation.routes().iter().map(|route| (*route, self.acl(&rights, resource, operation, *route)));
+        let mut verdicts: Vec<_> = verdicts.collect();
+        let may = |verdicts: &[(KvRoute, Verdict<'_>)], verb| {
+            verdicts.iter().any(|(route, it)| route.verb == verb && it.allowed)
+        };
+        // Without `patch`, keeping the other keys equals a read and a write.
+        let needs_read = operation.keeps_other_keys() && !may(&verdicts, Operation::Patch);
+        if needs_read && may(&verdicts, Operation::Update) {
+            let read = self.decide(resource, &Read::new(VersionSelector::Current, Reason::Disclose), None)?;
+            verdicts.retain(|(route, _)| route.verb != Operation::Update || read.outcome == Outcome::Allowed);
+        }
+        let allowed = verdicts.iter().find(|(_, verdict)| verdict.allowed);
+        let &(route, verdict) =
+            allowed.or(verdicts.first()).ok_or_else(|| Refusal::internal("an operation has no route"))?;
+
+        let (outcome, rules, by_rule) = match (by_rule, rights.others()) {
+            (None, Some(others)) => {
+                let question =
+                    Question { purpose: self.purpose, sender: self.sender, ..resource.question(operation, route) };
+                let (outcome, rules) = others.weigh(&verdict, Some(self.request), &question)?;
+                let permits = rules.as_ref().is_some_and(|rules| rules.effect == Effect::Permit);
+                (outcome, rules, permits && others.denied_route(&question).is_none())
+            }
+            (by_rule, _) => {
+                let by_rule = by_rule.unwrap_or(false);
+                let is_allowed = verdict.allowed || (by_rule && !verdict.denied);
+                (if is_allowed { Outcome::Allowed } else { Outcome::NotPermitted }, None, by_rule)
+            }
+        };
+        let veto = self.veto(&rights, resource, operation, by_rule).filter(|_| outcome == Outcome::Allowed);
+        let is_limited = |route: &KvRoute| rights.grants_or_denies(route.verb, &resource.acl_path(*route));
+        let refused = match outcome {
+            Outcome::Allowed => veto.is_some(),
+            Outcome::NotPermitted => operation.routes().iter().any(is_limited),
+            Outcome::Forbidden | Outcome::Unfulfillable | Outcome::OtherMount => true,
+        };
+        let (creates, updates) =
+            (may(&verdicts, Operation::Create), may(&verdicts, Operation::Update) || may(&verdicts, Operation::Patch));
+        let has_choice = !by_rule
+            && operation.routes().len() > 1
+            && operation.routes().iter().any(|route| route.verb == Operation::Create);
+        let terms = Terms {
+            by_rule: Some(by_rule),
+            by_acl: verdict.allowed,
+            only: (has_choice && creates != updates).then_some(if creates {
+                Operation::Create
+            } else {
+                Operation::Update
+            }),
+            needs_read: needs_read && !by_rule,
+            keys_filter: verdict.keys_filter.map(|filter| Box::new((filter.clone(), resource.acl_path(route)))),
+            detailed: None,
+            pagination_limit: verdict.pagination_limit,
+            mounts_generation: None,
+        };
+        let outcome = if veto.is_some() { Outcome::NotPermitted } else { outcome };
+        Ok(Decided { outcome, refused, route: veto.unwrap_or(route), rules, terms })
+    }
+
+    /// The verdict of the ACL policies on all requests that the operation equals on one route.
+    fn acl<'r, O: SecretOperation>(
+        self,
+        rights: &'r Rights<'_>,
+        resource: Resource<'_>,
+        operation: &O,
+        route: KvRoute,
+    ) -> Verdict<'r> {
+        let (path, versioned, wrap_ttl) = (resource.acl_path(route), resource.versioned, self.request.wrap_ttl);
+        let verdict = |index| {
+            let parameters = KvRequest { operation, route, index, versioned };
+            rights.acl(&Ask { operation: route.verb, path: &path, parameters: Some(&parameters), wrap_ttl })
+        };
+        if !operation.has_all_parameters() {
+            let allowed =
+                rights.policies().is_root() || rights.deciding(route.verb, &path).is_some_and(|rule| rule.grants);
+            let verdict = rights.acl(&Ask { operation: route.verb, path: &path, parameters: None, wrap_ttl });
+            return Verdict { allowed, ..verdict };
+        }
+        (1..operation.request_count())
+            .fold(verdict(0), |so_far, index| if so_far.allowed { verdict(index) } else { so_far })
+    }
+
+    /// The [implied route](SecretOperation::implied_route), if an ACL policy refuses it. As on that route, a permitting rule
+    /// overrides parameter rules, but no `deny`.
+    fn veto<O: SecretOperation>(
+        self,
+        rights: &Rights<'_>,
+        resource: Resource<'_>,
+        operation: &O,
+        by_rule: bool,
+    ) -> Option<KvRoute> {
+        operation.implied_route().filter(|route| {
+            let verdict = self.acl(rights, resource, operation, *route);
+            let is_limited = || !by_rule && rights.grants_or_denies(route.verb, &resource.acl_path(*route));
+            resource.versioned && !verdict.allowed && (verdict.denied || is_limited())
+        })
+    }
+
+    /// Checks the implied route of an operation whose own route the enforcement point has permitted.
+    pub(super) fn check_implied(
+        self,
+        mount: &Mount,
+        path: &str,
+        operation: &impl SecretOperation,
+    ) -> Result<(), Refusal> {
+        let resource = Resource::of(mount, path);
+        // The rules are asked again only if their answer matters.
+        if self.veto(&self.rights()?, resource, operation, false).is_none() {
+            return Ok(());
+        }
+        self.conclude(resource, operation, self.decide(resource, operation, None)?).map(drop)
+    }
+}
+
+impl<'a, O: SecretOperation> Authorization<'a, O> {
+    /// Authorizes another operation on the same secret, with the same audit record: another version, or a payload that was not
+    /// known before. Rules are asked again only if the difference is visible to them.
+    ///
+    /// # Errors
+    /// It is not allowed.
+    pub fn reauthorize<P: SecretOperation>(&self, operation: P) -> Result<Authorization<'a, P>, Refusal> {
+        let mut terms = Terms::default();
+        if let Some(authorizer) = self.authorizer {
+            let by_rule = self.terms.by_rule.filter(|_| is_same_question(&self.operation, &operation));
+            terms = authorizer.conclude(
+                self.resource(),
+                &operation,
+                authorizer.decide(self.resource(), &operation, by_rule)?,
+            )?;
+        }
+        let Self { worker, authorizer, secret_id, facts, .. } = *self;
+        let (mount, path) = (self.mount.clone(), self.path.clone());
+        Ok(Authorization { worker, authorizer, mount, path, secret_id, operation, terms, facts })
+    }
+
+    /// Whether the caller may also do another operation on the same secret. Leaves the audit record as it is.
+    pub fn may(&self, operation: &impl SecretOperation) -> bool {
+        self.authorizer.is_none_or(|authorizer| {
+            authorizer.decide(self.resource(), operation, None).is_ok_and(|decided| decided.outcome == Outcome::Allowed)
+        })
+    }
+
+    /// Checks a side effect that needs no right of its own, such as the labels of a new secret.
+    ///
+    /// # Errors
+    /// [`Refusal::Denied`]: see [`Authorizer::is_refused`].
+    pub fn check_not_refused(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
+        let Some(authorizer) = self.authorizer else { return Ok(()) };
+        let decided = authorizer.decide(self.resource(), operation, None)?;
+        if decided.refused { authorizer.conclude(self.resource(), operation, decided).map(drop) } else { Ok(()) }
+    }
+
+    fn resource(&self) -> Resource<'_> {
+        Resource::of(&self.mount, &self.path)
+    }
+}
+
+impl Authorization<'_, Change> {
+    /// Checks `create` against `update`.
+    ///
+    /// # Errors
+    /// [`Refusal::Denied`]: the caller may only create the secret and it exists, or the other way round.
+    pub fn check_existence(&self, exists: bool) -> Result<(), Refusal> {
+        let needed = if exists { Operation::Update } else { Operation::Create };
+        if self.terms.only.is_none_or(|only| only == needed) {
+            return Ok(());
+        }
+        let route = self.operation.routes().iter().find(|route| (route.verb == Operation::Create) != exists);
+        if let Some((authorizer, route)) = self.authorizer.zip(route) {
+            authorizer.note_refused(self.resource(), &self.operation, *route);
+        }
+        Err(Refusal::Denied)
+    }
+}
+
+impl Authorization<'_, Read> {
+    /// Checks the version that an alias led to against the parameter rules on `version`. Policies for Vault limit a token to the
+    /// current version with those, and know no `alias`.
+    ///
+    /// # Errors
+    /// [`Refusal::Denied`]
+    pub fn check_aliased_version(&self, number: u64) -> Result<(), Refusal> {
+        let Some(authorizer) = self.authorizer else { return Ok(()) };
+        let pinned = Read { version: VersionSelector::Number(number), ..self.operation.clone() };
+        let (rights, value) = (authorizer.rights()?, number.to_string().into());
+        let refuses = |route: &KvRoute| {
+            rights.policies().refuses_parameter(route.verb, &self.resource().acl_path(*route), "version", &value)
+        };
+        if pinned.routes().iter().any(refuses) { self.reauthorize(pinned).map(drop) } else { Ok(()) }
+    }
+}
+
+/// Rules see whether a version is pinned, but not its number.
+fn is_same_question(one: &impl SecretOperation, other: &impl SecretOperation) -> bool {
+    use keyward_model::secret_uri::Selector::Version;
+    let same_version = match (one.selector(), other.selector()) {
+        (Some(Version(_)), Some(Version(_))) => true,
+        (one, other) => one == other,
+    };
+    same_version && one.action() == other.action() && one.key() == other.key()
+}

@@ -1,0 +1,317 @@
+//! Changes of a secret, with their payloads.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use keyward_cedar::Action;
+use keyward_kv::{Attributes, Demote, Disable, Expected, MetadataChange, Scope, Status, Verb};
+use keyward_model::SecretBytes;
+use keyward_policy::Operation;
+use serde_json::{Value, json};
+
+use super::{KvRoute, SecretOperation};
+use crate::error::Refusal;
+
+/// A change of one secret. Values are JSON objects in their stored form ([`keyward_kv::to_stored`]).
+pub enum Change {
+    /// Creates a secret without versions.
+    Create {
+        /// Its attributes.
+        attributes: Attributes,
+        /// Its custom metadata.
+        labels: BTreeMap<String, String>,
+    },
+    /// Adds a version. In KV version 1 it replaces the value.
+    Write {
+        /// The value.
+        data: SecretBytes,
+        /// The expected current version; 0 for none.
+        cas: Option<i64>,
+        /// `Current` or `Pending`.
+        status: Status,
+    },
+    /// Adds a version by a JSON merge patch of the current one.
+    Patch {
+        /// The patch.
+        data: SecretBytes,
+        /// The expected current version. As in Vault, a malformed one is reported only if the secret exists.
+        cas: Result<Option<i64>, Refusal>,
+    },
+    /// Adds a version in which one key is replaced.
+    SetKey {
+        /// The key.
+        key: String,
+        /// Its value: any JSON text.
+        value: SecretBytes,
+        /// The expected current version.
+        cas: Option<i64>,
+    },
+    /// Adds versions that come from another secret or from a backup.
+    AddVersions(Box<Versions>),
+    /// Soft-deletes the current version. In KV version 1 it removes the secret.
+    DeleteCurrent,
+    /// Soft-deletes these versions.
+    DeleteVersions(Vec<i64>),
+    /// Soft-deletes all versions.
+    DeleteAll,
+    /// Restores soft-deleted versions.
+    Undelete(Vec<i64>),
+    /// Erases the values of these versions.
+    Destroy(Vec<i64>),
+    /// Removes the secret with all versions and metadata.
+    Remove,
+    /// Changes the metadata of a secret that this server stores.
+    UpdateMetadata(Box<MetadataChange>, Verb),
+    /// Passes the JSON body of a `metadata/` request to an external store, which validates it.
+    ForwardMetadata(String, Verb),
+    /// Passes the JSON body of a `config` request to an external store.
+    ForwardConfig(String),
+    /// Changes aliases, the status of versions, or attributes.
+    Lifecycle(Lifecycle),
+}
+
+/// Changes that only secrets stored by this server support.
+#[derive(Clone, Debug)]
+pub enum Lifecycle {
+    /// Points an alias to a version.
+    SetAlias {
+        /// The alias.
+        name: String,
+        /// The version.
+        version: u64,
+        /// Where it must point now.
+        expected: Expected,
+        /// Makes it a promotion, and says what the former current version becomes.
+        demote: Option<Demote>,
+    },
+    /// Removes an alias.
+    RemoveAlias {
+        /// The alias.
+        name: String,
+        /// Where it must point now.
+        expected: Expected,
+    },
+    /// Stops returning a version.
+    Disable(u64, Disable),
+    /// Returns it again.
+    Enable(u64),
+    /// Erases a retired version after its retention period.
+    Destroy(u64),
+    /// Soft-deletes a version that is not in use, or the whole secret.
+    Delete(Scope),
+    /// Takes that back.
+    Undelete(Scope),
+    /// Sets the owning team.
+    SetOwner(String),
+    /// Sets the classification.
+    Classify {
+        /// From 0 to 4.
+        classification: u8,
+        /// `None` leaves it as it is.
+        egress_only: Option<bool>,
+    },
+}
+
+/// Versions on their way into a secret.
+pub struct Versions {
+    /// Their numbers at the source and their values, in ascending order. Empty while they are not known: such an
+    /// authorization writes nothing, and serves to [reauthorize](super::Authorization::reauthorize).
+    pub values: Vec<(u64, SecretBytes)>,
+    /// The number of the one that becomes current. Later ones stay pending.
+    pub current: u64,
+    /// Whether a secret without versions takes over the numbers.
+    pub keep_numbers: bool,
+    /// Custom metadata that replace those of the secret.
+    pub labels: Option<BTreeMap<String, String>>,
+    /// The classification of the source. The secret must not have a lower one.
+    pub classification: u8,
+    /// The expected current version; 0 for none.
+    pub cas: Option<i64>,
+}
+
+impl Change {
+    /// Adds a current version.
+    pub const fn write(data: SecretBytes, cas: Option<i64>) -> Self {
+        Self::Write { data, cas, status: Status::Current }
+    }
+
+    /// Adds versions whose values are not known yet.
+    pub fn add_later(cas: Option<i64>) -> Self {
+        let classification = Attributes::UNSET.classification;
+        Self::AddVersions(Box::new(Versions {
+            values: Vec::new(),
+            current: 0,
+            keep_numbers: false,
+            labels: None,
+            classification,
+            cas,
+        }))
+    }
+
+    /// Replaces the custom metadata.
+    pub fn set_labels(labels: &BTreeMap<String, String>) -> Self {
+        Self::ForwardMetadata(json!({ "custom_metadata": labels }).to_string(), Verb::Write)
+    }
+}
+
+const UPDATE_DATA: KvRoute = KvRoute::new(Operation::Update, "data");
+const CREATE_DATA: KvRoute = KvRoute::new(Operation::Create, "data");
+const PATCH_DATA: KvRoute = KvRoute::new(Operation::Patch, "data");
+const DELETE_DATA: KvRoute = KvRoute::new(Operation::Delete, "data");
+const DELETE_VERSIONS: KvRoute = KvRoute::new(Operation::Update, "delete");
+const UPDATE_METADATA: KvRoute = KvRoute::new(Operation::Update, "metadata");
+
+impl SecretOperation for Change {
+    fn action(&self) -> Action {
+        match self {
+            Self::Create { .. }
+            | Self::Write { .. }
+            | Self::Patch { .. }
+            | Self::SetKey { .. }
+            | Self::AddVersions(_)
+            | Self::UpdateMetadata(..)
+            | Self::ForwardMetadata(..) => Action::Write,
+            Self::DeleteCurrent | Self::DeleteVersions(_) | Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(_)) => {
+                Action::Delete
+            }
+            Self::Undelete(_) | Self::Lifecycle(Lifecycle::Undelete(_)) => Action::Undelete,
+            Self::Destroy(_) | Self::Remove | Self::Lifecycle(Lifecycle::Destroy(_)) => Action::Destroy,
+            Self::Lifecycle(Lifecycle::SetAlias { .. } | Lifecycle::RemoveAlias { .. }) => Action::Promote,
+            Self::Lifecycle(Lifecycle::SetOwner(_)) => Action::OwnerUpdate,
+            Self::ForwardConfig(_)
+            | Self::Lifecycle(Lifecycle::Disable(..) | Lifecycle::Enable(_) | Lifecycle::Classify { .. }) => {
+                Action::Administer
+            }
+        }
+    }
+
+    fn routes(&self) -> &'static [KvRoute] {
+        match self {
+            Self::Create { .. } => &[CREATE_DATA],
+            Self::Write { .. } | Self::AddVersions(_) => &[UPDATE_DATA, CREATE_DATA],
+            Self::SetKey { .. } => &[PATCH_DATA, UPDATE_DATA, CREATE_DATA],
+            Self::Patch { .. } => &[PATCH_DATA],
+            Self::DeleteCurrent => &[DELETE_DATA],
+            Self::DeleteVersions(_) | Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(_)) => {
+                &[DELETE_DATA, DELETE_VERSIONS]
+            }
+            Self::Undelete(_) | Self::Lifecycle(Lifecycle::Undelete(_)) => {
+                const { &[KvRoute::new(Operation::Update, "undelete")] }
+            }
+            Self::Destroy(_) | Self::Lifecycle(Lifecycle::Destroy(_)) => {
+                const { &[KvRoute::new(Operation::Update, "destroy")] }
+            }
+            Self::Remove => const { &[KvRoute::new(Operation::Delete, "metadata")] },
+            Self::UpdateMetadata(_, Verb::Patch) | Self::ForwardMetadata(_, Verb::Patch) => {
+                const { &[KvRoute::new(Operation::Patch, "metadata")] }
+            }
+            Self::UpdateMetadata(..) | Self::ForwardMetadata(..) => {
+                const { &[UPDATE_METADATA, KvRoute::new(Operation::Create, "metadata")] }
+            }
+            Self::ForwardConfig(_) => const { &[KvRoute::new(Operation::Update, "config")] },
+            Self::Lifecycle(Lifecycle::SetAlias { .. } | Lifecycle::RemoveAlias { .. }) => {
+                const { &[KvRoute::new(Operation::Update, "aliases")] }
+            }
+            Self::Lifecycle(
+                Lifecycle::Disable(..) | Lifecycle::Enable(_) | Lifecycle::SetOwner(_) | Lifecycle::Classify { .. },
+            ) => &[UPDATE_METADATA],
+        }
+    }
+
+    fn implied_route(&self) -> Option<KvRoute> {
+        match self {
+            Self::Create { .. } => Some(const { KvRoute::new(Operation::Create, "metadata") }),
+            Self::DeleteVersions(_) | Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(_)) => Some(DELETE_VERSIONS),
+            _ => None,
+        }
+    }
+
+    fn request_count(&self) -> usize {
+        if let Self::AddVersions(versions) = self { versions.values.len() } else { 1 }
+    }
+
+    fn parameters(&self, route: KvRoute, index: usize) -> Vec<(&'static str, Value)> {
+        let json = |text: &[u8]| serde_json::from_slice::<Value>(text).unwrap_or_default();
+        let write = |data: Value, cas: Option<i64>| {
+            [("data", data)].into_iter().chain(cas.map(|cas| ("options", json!({ "cas": cas })))).collect()
+        };
+        match self {
+            Self::Create { labels, .. } if route.family == "metadata" => vec![("custom_metadata", json!(labels))],
+            Self::Write { data, cas, .. } => write(json(data.expose()), *cas),
+            Self::Patch { data, cas } => write(json(data.expose()), cas.clone().ok().flatten()),
+            Self::SetKey { key, value, cas } => write(json!({ key: json(value.expose()) }), *cas),
+            Self::AddVersions(versions) => {
+                let data = versions.values.get(index).map(|(_, data)| json(data.expose()));
+                write(data.unwrap_or_default(), versions.cas)
+            }
+            Self::DeleteVersions(numbers) | Self::Undelete(numbers) | Self::Destroy(numbers) => {
+                vec![("versions", json!(numbers))]
+            }
+            Self::ForwardMetadata(settings, _) => {
+                let settings = json(settings.as_bytes());
+                METADATA_FIELDS.iter().filter_map(|name| Some((*name, settings.get(name)?.clone()))).collect()
+            }
+            Self::Lifecycle(change) => change.parameters(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn key(&self) -> Option<&str> {
+        if let Self::SetKey { key, .. } = self { Some(key) } else { None }
+    }
+
+    fn has_all_parameters(&self) -> bool {
+        match self {
+            Self::AddVersions(versions) => !versions.values.is_empty(),
+            Self::DeleteAll | Self::Lifecycle(Lifecycle::Delete(Scope::Secret)) => false,
+            _ => true,
+        }
+    }
+
+    fn keeps_other_keys(&self) -> bool {
+        matches!(self, Self::SetKey { .. })
+    }
+}
+
+/// The settings that a `metadata/` request can change.
+const METADATA_FIELDS: [&str; 5] =
+    ["custom_metadata", "max_versions", "cas_required", "metadata_cas_required", "delete_version_after"];
+
+impl Lifecycle {
+    fn parameters(&self) -> Vec<(&'static str, Value)> {
+        match self {
+            Self::SetAlias { name, version, expected, .. } => vec![
+                ("alias", json!(name)),
+                ("version", json!(version)),
+                ("expected_previous_version", json!(expected.version)),
+            ],
+            Self::RemoveAlias { name, expected } => {
+                vec![("alias", json!(name)), ("expected_previous_version", json!(expected.version))]
+            }
+            Self::Destroy(number) | Self::Delete(Scope::Version(number)) | Self::Undelete(Scope::Version(number)) => {
+                vec![("versions", json!([number]))]
+            }
+            Self::SetOwner(team) => vec![("owner_team", json!(team))],
+            Self::Classify { classification, egress_only } => {
+                let egress_only = egress_only.map(|only| ("egress_only", json!(only)));
+                [("classification", json!(classification))].into_iter().chain(egress_only).collect()
+            }
+            Self::Disable(number, _) => vec![("versions", json!([number])), ("disabled", json!(true))],
+            Self::Enable(number) => vec![("versions", json!([number])), ("disabled", json!(false))],
+            Self::Delete(Scope::Secret) | Self::Undelete(Scope::Secret) => Vec::new(),
+        }
+    }
+}
+
+/// Without the payload.
+impl fmt::Debug for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Change").field("action", &self.action()).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Versions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Versions").field("current", &self.current).finish_non_exhaustive()
+    }
+}

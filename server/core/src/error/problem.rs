@@ -1,0 +1,224 @@
+//! The typed problems: code, status, title, and whether a retry is worth it. A closed list.
+
+use keyward_model::UriError;
+use keyward_providers::Fault;
+
+/// A problem by its code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Problem {
+    /// Stable code.
+    pub code: &'static str,
+    /// HTTP status.
+    pub status: u16,
+    /// One constant sentence per code.
+    pub title: &'static str,
+    /// Whether the same request may succeed later.
+    pub retryable: bool,
+}
+
+macro_rules! problems {
+    ($(#[$doc:meta])* $list:ident: $($name:ident, $code:literal, $status:literal, $retry:literal, $title:literal;)*) => {
+        impl Problem {
+            $(#[doc = $title] pub const $name: Self = Self { code: $code, status: $status, title: $title, retryable: $retry };)*
+            $(#[$doc])*
+            pub const $list: &'static [Self] = &[$(Self::$name),*];
+        }
+    };
+}
+
+problems! {
+    /// The problems that this server can answer. The reference page has them all.
+    ANSWERED:
+    MALFORMED_JSON, "MALFORMED_JSON", 400, false, "The body is not valid JSON";
+    DUPLICATE_JSON_KEY, "DUPLICATE_JSON_KEY", 400, false, "A member name stands twice in one object";
+    UNKNOWN_FIELD, "UNKNOWN_FIELD", 400, false, "The request has a member or parameter that this endpoint does not know";
+    INVALID_FIELD, "INVALID_FIELD", 400, false, "A member of the body or a parameter has a wrong value";
+    MALFORMED_URI, "MALFORMED_URI", 400, false, "The secret URI is not well formed";
+    URI_TOO_LONG, "URI_TOO_LONG", 400, false, "The secret URI is over 1024 octets";
+    SEGMENT_TOO_LONG, "SEGMENT_TOO_LONG", 400, false, "The mount is over 63 or a segment over 128 octets";
+    TOO_MANY_SEGMENTS, "TOO_MANY_SEGMENTS", 400, false, "The path has more than 16 segments";
+    ILLEGAL_CHARACTER, "ILLEGAL_CHARACTER", 400, false, "The path has a character that no secret URI has";
+    NON_ASCII, "NON_ASCII", 400, false, "The path has a character outside of ASCII";
+    ILLEGAL_ENCODING, "ILLEGAL_ENCODING", 400, false, "The path has a percent escape that is broken or not needed";
+    ILLEGAL_SEGMENT, "ILLEGAL_SEGMENT", 400, false, "The path has a segment that is empty, relative or holds a slash";
+    ILLEGAL_FRAGMENT, "ILLEGAL_FRAGMENT", 400, false, "The URI names a key where none may stand, or a wrong one";
+    SCHEME_NOT_LOWERCASE, "SCHEME_NOT_LOWERCASE", 400, false, "The scheme of the URI has capital letters";
+    UNSUPPORTED_SCHEME, "UNSUPPORTED_SCHEME", 400, false, "The URI names a provider that this server does not have";
+    UNSUPPORTED_ENGINE, "UNSUPPORTED_ENGINE", 400, false, "The URI names no engine, or one that the provider does not have";
+    AMBIGUOUS_MOUNT, "AMBIGUOUS_MOUNT", 400, false, "The URI has no mount, or nothing after it";
+    AMBIGUOUS_QUERY, "AMBIGUOUS_QUERY", 400, false, "A parameter stands twice, is malformed, or stands where none may";
+    DOUBLE_MOUNT_SOURCE, "DOUBLE_MOUNT_SOURCE", 400, false, "The mount is given a second time";
+    UNKNOWN_QUERY_KEY, "UNKNOWN_QUERY_KEY", 400, false, "The URI has another selector than version and alias";
+    INVALID_WILDCARD, "INVALID_WILDCARD", 400, false, "A wildcard stands where none may";
+    TRAILING_SLASH_MISMATCH, "PROVIDER_TRAILING_SLASH_MISMATCH", 400, false, "A prefix ends with a slash, a secret does not";
+    INVALID_VERSION, "INVALID_VERSION", 400, false, "A version is a number from 1 to 4294967295";
+    INVALID_ALIAS, "INVALID_ALIAS", 400, false, "An alias is 1 to 32 of a-z, 0-9 and -, begins with a letter, does not end with -, and is not latest";
+    VERSION_ALIAS_CONFLICT, "VERSION_ALIAS_CONFLICT", 400, false, "Both a version and an alias are given";
+    VERSION_NOT_SUPPORTED, "VERSION_NOT_SUPPORTED", 400, false, "The provider has no such versions or aliases";
+    LEGACY_POINTER_DISABLED, "LEGACY_POINTER_DISABLED", 400, false, "Pointers of this form are not accepted";
+    RESERVED_MOUNT, "RESERVED_MOUNT", 403, false, "The mount is the system's own";
+    TENANT_MOUNT_MISMATCH, "TENANT_MOUNT_MISMATCH", 403, false, "The tenant may not use this mount";
+    UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", 415, false, "The body has another content type than the endpoint takes";
+    PAYLOAD_TOO_LARGE, "PAYLOAD_TOO_LARGE", 413, false, "The body is over the limit";
+    UNAUTHENTICATED, "UNAUTHENTICATED", 401, false, "No credential was presented";
+    INVALID_TOKEN, "INVALID_TOKEN", 401, false, "The token is not valid";
+    MISDIRECTED_REQUEST, "MISDIRECTED_REQUEST", 421, false, "The request names another host";
+    MULTIPLE_AUTH_METHODS, "MULTIPLE_AUTH_METHODS", 400, false, "More than one credential was presented";
+    INVALID_DPOP_PROOF, "INVALID_DPOP_PROOF", 401, false, "The DPoP proof is not valid";
+    USE_DPOP_NONCE, "USE_DPOP_NONCE", 401, true, "The DPoP proof needs the nonce of this answer";
+    ACCESS_DENIED, "ACCESS_DENIED", 403, false, "Policy does not permit this";
+    BINDING_DRIFT, "BINDING_DRIFT", 401, false, "The credential is bound to another key";
+    BINDING_MISMATCH, "BINDING_MISMATCH", 400, false, "The request asks for a binding to another key than it proves";
+    GRANT_NOT_FOUND, "GRANT_NOT_FOUND", 401, false, "There is no such grant";
+    GRANT_EXPIRED, "GRANT_EXPIRED", 401, false, "The grant has ended";
+    GRANT_REVOKED, "GRANT_REVOKED", 401, false, "The grant was revoked";
+    GRANT_EXHAUSTED, "GRANT_EXHAUSTED", 403, false, "The grant is used up";
+    GRANT_MISMATCH, "GRANT_MISMATCH", 403, false, "The grant is for another secret, action, purpose or audience";
+    GRANT_CONTEXT_MISMATCH, "GRANT_CONTEXT_MISMATCH", 403, false, "The grant is for another run or step of a workflow";
+    GRANT_SUBJECT_MISMATCH, "GRANT_SUBJECT_MISMATCH", 403, false, "The grant belongs to another caller";
+    GRANT_NOT_RENEWABLE, "GRANT_NOT_RENEWABLE", 409, false, "The grant cannot be renewed";
+    USE_ALREADY_CONSUMED, "USE_ALREADY_CONSUMED", 409, false, "The use that this request took of the grant is gone, and its answer is not kept";
+    JTI_REPLAYED, "JTI_REPLAYED", 409, false, "This id was used before";
+    SECRET_NOT_FOUND, "SECRET_NOT_FOUND", 404, false, "There is no such secret";
+    SECRET_VERSION_NOT_FOUND, "SECRET_VERSION_NOT_FOUND", 404, false, "The secret has no such version";
+    SECRET_KEY_NOT_FOUND, "SECRET_KEY_NOT_FOUND", 404, false, "The version has no such key";
+    SECRET_VERSION_DELETED, "SECRET_VERSION_DELETED", 410, false, "The version is deleted";
+    SECRET_VERSION_DISABLED, "SECRET_VERSION_DISABLED", 410, false, "The version is disabled";
+    SECRET_VERSION_DESTROYED, "SECRET_VERSION_DESTROYED", 410, false, "The version is destroyed";
+    PROVIDER_UNAVAILABLE, "PROVIDER_UNAVAILABLE", 503, true, "What keeps the secret does not answer";
+    PROVIDER_FORBIDDEN, "PROVIDER_FORBIDDEN", 502, false, "What keeps the secret refuses this server";
+    PROVIDER_PROTOCOL_ERROR, "PROVIDER_PROTOCOL_ERROR", 502, false, "What keeps the secret gave an answer that cannot be read";
+    PROVIDER_NOT_SUPPORTED, "PROVIDER_NOT_SUPPORTED", 501, false, "What keeps the secret cannot do this";
+    PROVIDER_DISABLED, "PROVIDER_DISABLED", 403, false, "The provider is not allowed in this environment";
+    CAS_MISMATCH, "CAS_MISMATCH", 409, true, "The secret changed since it was read";
+    ALIAS_CAS_MISMATCH, "ALIAS_CAS_MISMATCH", 409, true, "The alias points to another version than expected";
+    VERSION_STATE_CONFLICT, "VERSION_STATE_CONFLICT", 409, true, "The version's status does not allow this";
+    ALREADY_DONE, "ALREADY_DONE", 409, false, "The request was taken before, and its answer is not kept";
+    ID_REUSED, "IDEMPOTENCY_KEY_REUSED", 422, false, "The Idempotency-Key stands for another request of this caller";
+    POLICY_INVALID, "POLICY_INVALID", 422, false, "The policy is not valid";
+    POLICY_VERSION_CONFLICT, "POLICY_VERSION_CONFLICT", 409, true, "The policies changed since they were read";
+    POLICY_NOT_FOUND, "POLICY_NOT_FOUND", 404, false, "There is no such policy document, version or draft";
+    DECISION_NOT_FOUND, "DECISION_NOT_FOUND", 404, false, "The decision is not remembered";
+    POLICY_NEEDS_FORCE, "POLICY_NEEDS_FORCE", 409, false, "The change would take rights from its own caller";
+    OBLIGATION_UNSUPPORTED, "OBLIGATION_UNSUPPORTED", 403, false, "The decision demands what this server cannot do";
+    ALIAS_RESERVED, "ALIAS_RESERVED", 400, false, "This alias is kept by the system";
+    METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", 405, false, "The endpoint does not answer to this method";
+    RATE_LIMITED, "RATE_LIMITED", 429, true, "Too many requests from this source";
+    SEALED, "SEALED", 503, true, "The server is sealed";
+    REPLAY_STORE_FULL, "REPLAY_STORE_FULL", 503, true, "No more one-time ids can be remembered now";
+    AUDIT_UNAVAILABLE, "AUDIT_UNAVAILABLE", 503, true, "The audit record could not be written, so nothing was done";
+    UNAVAILABLE, "UNAVAILABLE", 503, true, "The server cannot do this now";
+    INTERNAL, "INTERNAL", 500, false, "An error of the server; the log has the detail under this request id";
+}
+
+problems! {
+    /// Problems whose codes are fixed and that nothing answers yet. One that is answered moves up, and to the page.
+    RESERVED:
+    INVALID_ARN, "INVALID_ARN", 400, false, "The resource name stands for no secret URI";
+    TENANT_UNRESOLVED, "TENANT_UNRESOLVED", 403, false, "There is no tenant whose mounts are known";
+    TENANT_HEADER_MISMATCH, "TENANT_HEADER_MISMATCH", 403, false, "The request names another tenant than its caller has";
+    TENANT_SUSPENDED, "TENANT_SUSPENDED", 403, false, "The tenant is suspended";
+    STEP_UP_REQUIRED, "STEP_UP_REQUIRED", 401, false, "This needs a log-in with a second factor";
+    AUTH_FAILED, "AUTH_FAILED", 401, false, "The credentials are wrong";
+    IDENTITY_CONFLICT, "IDENTITY_CONFLICT", 401, false, "The credentials stand for two identities";
+    WRAP_CONSUMED, "WRAP_CONSUMED", 400, false, "The wrapped answer was taken out before";
+    INSUFFICIENT_SCOPE, "INSUFFICIENT_SCOPE", 403, false, "The token is not meant for this";
+    BINDING_REQUIRED, "BINDING_REQUIRED", 401, false, "This needs a proof of the caller's key";
+    GRANT_SUSPENDED, "GRANT_SUSPENDED", 409, true, "The grant is being decided anew";
+    PDP_UNAVAILABLE, "PDP_UNAVAILABLE", 503, true, "No decision could be made";
+    PDP_BAD_RESPONSE, "PDP_BAD_RESPONSE", 503, true, "The decision could not be read";
+    NO_QUORUM, "NO_QUORUM", 503, true, "The cluster has no majority";
+    ROTATION_ACTIVE, "ROTATION_ACTIVE", 409, true, "A rotation of the secret is under way";
+    ROTATION_STATE_CONFLICT, "ROTATION_STATE_CONFLICT", 409, true, "The rotation is in a state that does not allow this";
+    POLICY_TESTS_FAILED, "POLICY_TESTS_FAILED", 422, false, "The policy fails its tests";
+    SELF_APPROVAL, "SELF_APPROVAL", 403, false, "Nobody approves a request of their own";
+    APPROVAL_STALE, "APPROVAL_STALE", 409, false, "What was approved has changed since";
+    SLOT_SYNTAX, "SLOT_SYNTAX", 400, false, "A place for a secret is not well formed";
+    SLOT_UNDEFINED, "SLOT_UNDEFINED", 400, false, "The template names a secret that the request does not define";
+    SLOT_UNUSED, "SLOT_UNUSED", 400, false, "The request defines a secret that the template does not use";
+    SLOT_UNSET, "SLOT_UNSET", 400, false, "The secret has no value for a place";
+    SLOT_NOT_SCALAR, "SLOT_NOT_SCALAR", 400, false, "The value for a place is a list or an object";
+    SLOT_FILTER_REQUIRED, "SLOT_FILTER_REQUIRED", 400, false, "The value needs an encoding at this place";
+    SLOT_PLACEMENT_FORBIDDEN, "SLOT_PLACEMENT_FORBIDDEN", 400, false, "No secret may stand at this place";
+    DUPLICATE_HEADER, "DUPLICATE_HEADER", 400, false, "A header stands twice";
+    SLOT_VALUE_UNSAFE, "SLOT_VALUE_UNSAFE", 422, false, "The value cannot stand at this place unchanged";
+    EGRESS_NOT_ALLOWED, "EGRESS_NOT_ALLOWED", 403, false, "No rule of the secret allows this request";
+    EGRESS_ADDRESS_BLOCKED, "EGRESS_ADDRESS_BLOCKED", 403, false, "The destination's address is not allowed";
+    EGRESS_CONNECT_FAILED, "EGRESS_CONNECT_FAILED", 502, false, "The destination cannot be reached";
+    EGRESS_TLS_FAILED, "EGRESS_TLS_FAILED", 502, false, "The destination did not prove who it is";
+    EGRESS_PROTOCOL_ERROR, "EGRESS_PROTOCOL_ERROR", 502, false, "The destination gave an answer that cannot be read";
+    EGRESS_ECHO_BLOCKED, "EGRESS_ECHO_BLOCKED", 502, false, "The answer had the secret in it";
+    EGRESS_TIMEOUT, "EGRESS_TIMEOUT", 504, false, "The destination did not answer in time";
+    LEASE_NOT_FOUND, "LEASE_NOT_FOUND", 404, false, "There is no such lease";
+    LEASE_NOT_RENEWABLE, "LEASE_NOT_RENEWABLE", 409, false, "The lease cannot be renewed";
+    LEASE_EXPIRED, "LEASE_EXPIRED", 410, false, "The lease has ended";
+    LEASE_MAX_TTL, "LEASE_MAX_TTL", 409, false, "The lease has reached its longest time";
+    BREAK_GLASS_NOT_ACTIVE, "BREAK_GLASS_NOT_ACTIVE", 403, false, "The emergency access is not active";
+    BREAK_GLASS_APPROVAL_REQUIRED, "BREAK_GLASS_APPROVAL_REQUIRED", 403, false, "The emergency access needs an approval";
+    BREAK_GLASS_SELF_APPROVAL, "BREAK_GLASS_SELF_APPROVAL", 403, false, "Nobody approves an emergency access of their own";
+    TICKET_UNVERIFIED, "TICKET_UNVERIFIED", 403, false, "The ticket could not be verified";
+    REVIEW_OVERDUE, "REVIEW_OVERDUE", 403, false, "An earlier emergency access waits for its review";
+    REASON_REQUIRED, "REASON_REQUIRED", 400, false, "This needs a reason";
+}
+
+impl Problem {
+    /// Whether it says that a caller may not do something, rather than that it cannot be done.
+    pub fn is_denial(self) -> bool {
+        matches!(self.status, 401 | 403)
+    }
+}
+
+impl From<UriError> for Problem {
+    fn from(error: UriError) -> Self {
+        let all = Self::ANSWERED.iter().chain(Self::RESERVED);
+        all.copied().find(|problem| problem.code == error.code()).unwrap_or(Self::MALFORMED_URI)
+    }
+}
+
+/// As the native face tells it.
+impl From<&Fault> for Problem {
+    fn from(fault: &Fault) -> Self {
+        match fault {
+            Fault::Absent => Self::SECRET_NOT_FOUND,
+            Fault::Deleted(_) => Self::SECRET_VERSION_DELETED,
+            Fault::Destroyed(_) => Self::SECRET_VERSION_DESTROYED,
+            Fault::CasMismatch => Self::CAS_MISMATCH,
+            Fault::Invalid(_) => Self::INVALID_FIELD,
+            Fault::Forbidden(_) => Self::PROVIDER_FORBIDDEN,
+            Fault::Unavailable(_) => Self::PROVIDER_UNAVAILABLE,
+            Fault::Unconfirmed(_) => Self::UNAVAILABLE,
+            Fault::Protocol(_) => Self::PROVIDER_PROTOCOL_ERROR,
+            Fault::Unsupported(_) => Self::PROVIDER_NOT_SUPPORTED,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_problem_is_on_its_page() {
+        let page = include_str!("../../../../docs/reference/errors.md");
+        for Problem { code, status, title, retryable } in Problem::ANSWERED {
+            let again = if *retryable { "yes" } else { "no" };
+            let row = format!("| `{code}` | {status} | {again} | {title}. |");
+            assert!(page.contains(&row), "docs/reference/errors.md lacks: {row}");
+        }
+        for Problem { code, .. } in Problem::RESERVED {
+            assert!(!page.contains(&format!("`{code}`")), "docs/reference/errors.md has {code}, which is reserved");
+        }
+    }
+
+    #[test]
+    fn each_code_stands_for_one_problem() {
+        let all = || Problem::ANSWERED.iter().chain(Problem::RESERVED);
+        let codes: BTreeSet<_> = all().map(|problem| problem.code).collect();
+        assert_eq!(codes.len(), all().count());
+        for error in UriError::ALL {
+            assert_eq!(Problem::from(*error).code, error.code());
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Where a client sent its request: what a proof has to say of that.
+
+use std::net::Ipv6Addr;
+
+use http::uri::Authority;
+use http::{HeaderMap, Uri, header};
+use keyward_dpop::Url;
+
+use crate::runtime::app::App;
+use keyward_node::tls;
+
+/// The whole address that a request came to, if this server goes by that name.
+pub fn address(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<Url> {
+    let host = match uri.authority().map(Authority::as_str) {
+        Some(host) => host,
+        None => headers.get(header::HOST)?.to_str().ok()?,
+    };
+    bases(app).iter().find_map(|base| joined(base, host, uri.path()))
+}
+
+/// The addresses at which clients reach this server: as configured, or else by the names in its certificate.
+fn bases(app: &App) -> Vec<String> {
+    let config = &app.config;
+    if !config.enforcement.public_base_urls.is_empty() {
+        return config.enforcement.public_base_urls.clone();
+    }
+    let (scheme, names) = match &app.tls {
+        Some(tls) => ("https", tls.names()),
+        None => ("http", tls::names(&config.listen)),
+    };
+    let port = config.listen.address.port();
+    let of_name = |name: &String| match name.parse::<Ipv6Addr>() {
+        Ok(address) => format!("{scheme}://[{address}]:{port}"),
+        Err(_) => format!("{scheme}://{name}:{port}"),
+    };
+    config.cluster.api_address.iter().cloned().chain(names.iter().map(of_name)).collect()
+}
+
+/// `path` at `base`, if `host` is that of `base`. A name that begins with `*.` stands for all names one level below it, as in a
+/// certificate.
+fn joined(base: &str, host: &str, path: &str) -> Option<Url> {
+    let (scheme, name) = base.split_once("://")?;
+    let asked = Url::parse(&format!("{scheme}://{host}"))?;
+    let base = match name.strip_prefix("*.") {
+        Some(below) => Url::parse(&format!("{scheme}://{}.{below}", host.split_once('.')?.0))?,
+        None => Url::parse(base)?,
+    };
+    let is_its = asked.origin() == base.origin() && !host.contains(['/', '?', '#']);
+    is_its.then(|| Url::parse(&format!("{}{path}", base.origin()))).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_selects_its_address() {
+        for (base, host, address) in [
+            ("https://keyward.example", "keyward.example", Some("https://keyward.example/v1/a")),
+            ("https://keyward.example", "Keyward.Example:443", Some("https://keyward.example/v1/a")),
+            ("https://keyward.example/", "keyward.example", Some("https://keyward.example/v1/a")),
+            ("https://keyward.example", "keyward.example:8200", None),
+            ("https://keyward.example:8200", "keyward.example", None),
+            ("https://keyward.example:8200", "keyward.example:8200", Some("https://keyward.example:8200/v1/a")),
+            ("https://keyward.example", "other.example", None),
+            ("https://keyward.example", "keyward.example.", None),
+            ("https://keyward.example", "keyward.example/x", None),
+            ("https://keyward.example", "user@keyward.example", None),
+            ("https://keyward.example", "", None),
+            ("https://*.example:8200", "a.example:8200", Some("https://a.example:8200/v1/a")),
+            ("https://*.example:8200", "a.b.example:8200", None),
+            ("https://*.example:8200", "example:8200", None),
+            ("http://[::1]:8200", "[::1]:8200", Some("http://[::1]:8200/v1/a")),
+            ("http://127.0.0.1:8200", "127.0.0.1:8200", Some("http://127.0.0.1:8200/v1/a")),
+        ] {
+            let found = joined(base, host, "/v1/a").map(|url| url.to_string());
+            assert_eq!(found.as_deref(), address, "{host} at {base}");
+        }
+    }
+}

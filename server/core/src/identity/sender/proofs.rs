@@ -1,0 +1,317 @@
+//! Proofs that were taken, and the nonces that they are made with: the memory of one process.
+//!
+//! A nonce says when this process gave it, under a key that was drawn at its start. So only this process takes a proof with
+//! it, and remembers the proof until the nonce ends: nobody takes one twice, whichever node leads meanwhile.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use keyward_dpop::{Failure, Proof};
+use keyward_model::{Entropy, Id, Secret};
+use keyward_node::metrics::Count;
+use sha2::{Digest as _, Sha256};
+
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
+
+/// How long a nonce is good for.
+const LIFE_MS: u64 = 120_000;
+/// How old a nonce is when its user is given the next one with the answer.
+const RENEWED_MS: u64 = 60_000;
+/// Proofs are forgotten together that were made with nonces of one span.
+const SPAN_MS: u64 = 10_000;
+/// Proofs that are remembered.
+const PROOFS_MAX: usize = 2_000_000;
+/// Proofs of one key that are remembered.
+const OF_KEY_MAX: usize = 20_000;
+/// What the MAC of a nonce is for.
+const PURPOSE: &[u8] = b"keyward:dpop-nonce:v1";
+
+/// Part of a SHA-256.
+type Short = [u8; 16];
+
+/// Nonces of this process, and the proofs that it took.
+pub struct Proofs {
+    mac: Hmac<Sha256>,
+    /// Since the start of the process.
+    elapsed: Box<dyn Fn() -> Duration + Send + Sync>,
+    taken: Mutex<Taken>,
+    /// Proofs that came a second time.
+    pub replayed: Count,
+    failures: [Count; Failure::ALL.len()],
+}
+
+/// Why a proof is not taken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NotTaken {
+    /// Its nonce has ended, or is none of this process.
+    Nonce,
+    /// It was taken before.
+    Again,
+    /// No more can be remembered, of this key or at all.
+    Full,
+}
+
+impl Proofs {
+    /// The memory of a process that starts.
+    pub fn new(entropy: &dyn Entropy) -> Self {
+        let start = Instant::now();
+        Self::with_clock(entropy, move || start.elapsed())
+    }
+
+    /// The same with a clock that never goes back.
+    fn with_clock(entropy: &dyn Entropy, elapsed: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
+        let mut key = Secret::new([0; 64]);
+        entropy.fill(key.expose_mut());
+        Self {
+            mac: Hmac::new(key.expose().into()),
+            elapsed: Box::new(elapsed),
+            taken: Mutex::new(Taken { spans: Vec::new(), proofs_max: PROOFS_MAX, of_key_max: OF_KEY_MAX }),
+            replayed: Count::default(),
+            failures: Default::default(),
+        }
+    }
+
+    /// A fresh nonce.
+    pub fn nonce(&self) -> String {
+        let issued = self.now_ms().to_be_bytes();
+        let mac = self.mac.clone().chain_update(PURPOSE).chain_update(issued).finalize().into_bytes();
+        URL_SAFE_NO_PAD.encode([&issued[..], &mac[..16]].concat())
+    }
+
+    /// Takes a proof that passed all other checks, for this request; one that is begun anew may show it again. Says whether the
+    /// key is due for another nonce.
+    ///
+    /// # Errors
+    /// [`NotTaken`]; nothing is remembered then.
+    pub fn take(&self, proof: &Proof, request: Id) -> Result<bool, NotTaken> {
+        let issued_ms = self.issued_ms(&proof.nonce).ok_or(NotTaken::Nonce)?;
+        let (key, id) = (short(&[&proof.jkt]), short(&[&proof.jkt, &proof.jti]));
+        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        // INVARIANT: the clock is read under the lock. Who waits for it with an older time could take a proof as fresh that
+        // was forgotten meanwhile.
+        let now_ms = self.now_ms();
+        let age_ms = now_ms.saturating_sub(issued_ms);
+        if age_ms > LIFE_MS {
+            return Err(NotTaken::Nonce);
+        }
+        taken.forget(now_ms);
+        let outcome = taken.insert(issued_ms / SPAN_MS, key, id, request);
+        drop(taken);
+        if outcome == Err(NotTaken::Again) {
+            self.replayed.note();
+        }
+        outcome.map(|()| age_ms >= RENEWED_MS)
+    }
+
+    /// How many proofs are remembered.
+    pub fn remembered(&self) -> usize {
+        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        taken.forget(self.now_ms());
+        taken.spans.iter().map(|span| span.proofs.len()).sum()
+    }
+
+    /// Counts a proof that was refused.
+    pub fn note(&self, failure: Failure) {
+        if let Some(count) = self.failures.get(failure as usize) {
+            count.note();
+        }
+    }
+
+    /// How many proofs were refused, by the check that they did not pass.
+    pub fn failures(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        Failure::ALL.iter().zip(&self.failures).map(|(failure, count)| (failure.step(), count.get()))
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from((self.elapsed)().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// When this process gave a nonce, if it did.
+    fn issued_ms(&self, nonce: &str) -> Option<u64> {
+        let bytes: [u8; 24] = URL_SAFE_NO_PAD.decode(nonce).ok()?.try_into().ok()?;
+        let (issued, mac) = bytes.split_first_chunk()?;
+        self.mac.clone().chain_update(PURPOSE).chain_update(issued).verify_truncated_left(mac).ok()?;
+        Some(u64::from_be_bytes(*issued))
+    }
+}
+
+/// What is remembered, by the span in which the nonce was given. What has ended goes with its span, at no cost for the others.
+struct Taken {
+    spans: Vec<Span>,
+    proofs_max: usize,
+    of_key_max: usize,
+}
+
+struct Span {
+    number: u64,
+    /// Each proof with the request that it was taken for.
+    proofs: HashMap<Short, Id>,
+    /// How many there are of a key.
+    of_key: HashMap<Short, usize>,
+}
+
+impl Taken {
+    /// Drops the spans whose last nonce has ended.
+    fn forget(&mut self, now_ms: u64) {
+        self.spans.retain(|span| (span.number + 1).saturating_mul(SPAN_MS).saturating_add(LIFE_MS) > now_ms);
+    }
+
+    fn insert(&mut self, number: u64, key: Short, id: Short, request: Id) -> Result<(), NotTaken> {
+        if let Some(before) = self.spans.iter().find_map(|span| span.proofs.get(&id)) {
+            return if *before == request { Ok(()) } else { Err(NotTaken::Again) };
+        }
+        let all: usize = self.spans.iter().map(|span| span.proofs.len()).sum();
+        let of_key: usize = self.spans.iter().filter_map(|span| span.of_key.get(&key)).sum();
+        if all >= self.proofs_max || of_key >= self.of_key_max {
+            return Err(NotTaken::Full);
+        }
+        let place = match self.spans.iter().position(|span| span.number == number) {
+            Some(place) => place,
+            None => {
+                self.spans.push(Span { number, proofs: HashMap::new(), of_key: HashMap::new() });
+                self.spans.len() - 1
+            }
+        };
+        if let Some(span) = self.spans.get_mut(place) {
+            span.proofs.insert(id, request);
+            *span.of_key.entry(key).or_default() += 1;
+        }
+        Ok(())
+    }
+}
+
+/// The first half of the SHA-256 of texts, with a zero between them.
+fn short(texts: &[&str]) -> Short {
+    let digest = Sha256::digest(texts.join("\0"));
+    let mut short = [0; 16];
+    short.copy_from_slice(&digest[..16]);
+    short
+}
+
+impl std::fmt::Debug for Proofs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Proofs").finish_non_exhaustive()
+    }
+}
+
+impl NodeState for Proofs {
+    fn new(app: &App) -> Self {
+        Self::new(app.barrier.entropy())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use keyward_model::SeededEntropy;
+
+    use super::*;
+
+    /// A memory whose clock is set by hand, in milliseconds.
+    fn memory(seed: u64) -> (Proofs, Arc<AtomicU64>) {
+        let clock = Arc::new(AtomicU64::new(5_000));
+        let read = Arc::clone(&clock);
+        let elapsed = move || Duration::from_millis(read.load(Ordering::SeqCst));
+        (Proofs::with_clock(&SeededEntropy::new(seed), elapsed), clock)
+    }
+
+    fn proof(jkt: &str, jti: &str, nonce: &str) -> Proof {
+        Proof { jkt: jkt.into(), jti: jti.into(), nonce: nonce.into(), iat: 0 }
+    }
+
+    const FIRST: Id = Id([1; 16]);
+    const SECOND: Id = Id([2; 16]);
+
+    #[test]
+    fn a_proof_is_taken_once() {
+        let (proofs, clock) = memory(1);
+        let nonce = proofs.nonce();
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false));
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Again));
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false), "the same request, begun anew");
+        assert_eq!(proofs.take(&proof("k", "b", &nonce), SECOND), Ok(false));
+        assert_eq!(proofs.take(&proof("l", "a", &nonce), SECOND), Ok(false));
+        clock.fetch_add(LIFE_MS, Ordering::SeqCst);
+        let renewed = proofs.nonce();
+        assert_eq!(proofs.take(&proof("k", "a", &renewed), SECOND), Err(NotTaken::Again), "also with another nonce");
+        assert_eq!(proofs.take(&proof("k", "c", &nonce), SECOND), Ok(true), "the last moment");
+        assert_eq!((proofs.remembered(), proofs.replayed.get()), (4, 2));
+    }
+
+    #[test]
+    fn a_nonce_ends_and_its_proofs_with_it() {
+        let (proofs, clock) = memory(1);
+        let nonce = proofs.nonce();
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false));
+        clock.fetch_add(RENEWED_MS, Ordering::SeqCst);
+        assert_eq!(proofs.take(&proof("k", "b", &nonce), FIRST), Ok(true));
+        clock.fetch_add(LIFE_MS - RENEWED_MS + 1, Ordering::SeqCst);
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Nonce));
+        assert_eq!(proofs.take(&proof("k", "c", &nonce), SECOND), Err(NotTaken::Nonce));
+        clock.fetch_add(SPAN_MS, Ordering::SeqCst);
+        assert_eq!(proofs.remembered(), 0);
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Nonce));
+    }
+
+    #[test]
+    fn a_nonce_is_of_its_process() {
+        let ((proofs, _), (other, _)) = (memory(1), memory(2));
+        let nonce = other.nonce();
+        for nonce in
+            [nonce.as_str(), "", "x", &nonce[1..], &format!("{nonce}A"), &nonce.replace(&nonce[..8], "AAAAAAAA")]
+        {
+            assert_eq!(proofs.take(&proof("k", "a", nonce), FIRST), Err(NotTaken::Nonce), "{nonce}");
+        }
+        assert_eq!(proofs.remembered(), 0);
+    }
+
+    #[test]
+    fn what_is_full_takes_no_more_and_forgets_nothing() {
+        let (proofs, clock) = memory(1);
+        {
+            let mut taken = proofs.taken.lock().unwrap();
+            (taken.proofs_max, taken.of_key_max) = (5, 2);
+        }
+        let nonce = proofs.nonce();
+        let take = |jkt: &str, jti: &str, nonce: &str| {
+            proofs.take(&proof(jkt, jti, nonce), Id::random(&SeededEntropy::new(3)))
+        };
+        assert_eq!([take("k", "a", &nonce), take("k", "b", &nonce)], [Ok(false); 2]);
+        clock.fetch_add(SPAN_MS * 3, Ordering::SeqCst);
+        let later = proofs.nonce();
+        assert_eq!(take("k", "c", &later), Err(NotTaken::Full), "the key has as many as it may");
+        assert_eq!([take("l", "a", &later), take("l", "b", &later), take("m", "a", &later)], [Ok(false); 3]);
+        assert_eq!(take("n", "a", &later), Err(NotTaken::Full));
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Again));
+        clock.fetch_add(LIFE_MS - SPAN_MS, Ordering::SeqCst);
+        assert_eq!(take("k", "c", &later), Ok(true), "what has ended makes room");
+        assert_eq!(proofs.remembered(), 4);
+    }
+
+    #[test]
+    fn of_many_at_once_one_is_taken() {
+        let proofs = memory(1).0;
+        let nonce = proofs.nonce();
+        for round in 0..100 {
+            let id = format!("id{round}");
+            let taken = std::thread::scope(|scope| {
+                let take = |number: u8| (&proofs, &nonce, &id, number);
+                let threads: Vec<_> = (0..4)
+                    .map(take)
+                    .map(|(proofs, nonce, id, number)| {
+                        scope.spawn(move || proofs.take(&proof("k", id, nonce), Id([number; 16])).is_ok())
+                    })
+                    .collect();
+                threads.into_iter().filter(|_| true).map(|thread| thread.join().unwrap()).filter(|taken| *taken).count()
+            });
+            assert_eq!(taken, 1);
+        }
+    }
+}

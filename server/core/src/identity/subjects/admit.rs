@@ -1,0 +1,66 @@
+//! Whom a log-in stands for.
+
+use std::collections::BTreeMap;
+
+use keyward_model::Id;
+use keyward_state::Draft;
+
+use super::identity::Identity;
+use super::records::{Alias, Entity, Place};
+use super::{change, rows};
+use crate::tables::mounts::Mount;
+use crate::error::Refusal;
+
+/// Whom a caller stands for that the log-in method of `mount` knows as `name`. At the first log-in an entity is made that has
+/// this name as its only alias.
+///
+/// # Errors
+/// [`Refusal::Forbidden`]: the entity is disabled.
+pub fn admit(draft: &mut Draft<'_>, mount: &Mount, name: &str) -> Result<(Id, Identity), Refusal> {
+    let id = match rows::entity_at(draft, mount.id, name)? {
+        Some(id) => id,
+        None => {
+            let (now, name_of_its_own) = (draft.now(), free_name(draft)?);
+            let entity = Entity::new(name_of_its_own, now, draft.entropy());
+            let alias = Alias::new(entity.id, Place::at(mount, name), now, draft.entropy());
+            change::put_entity(draft, &entity)?;
+            change::put_alias(draft, &alias)?;
+            entity.id
+        }
+    };
+    let identity = Identity::of(draft, id)?;
+    if identity.open { Ok((id, identity)) } else { Err(Refusal::Forbidden("permission denied".into())) }
+}
+
+/// Replaces the metadata of the alias `name` at `mount`. Writes nothing if it is the same.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn set_alias_metadata(
+    draft: &mut Draft<'_>,
+    mount: &Mount,
+    name: &str,
+    metadata: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let Some(alias) = rows::alias_at(draft, &Place::at(mount, name))?.filter(|alias| alias.metadata != *metadata)
+    else {
+        return Ok(());
+    };
+    let alias = Alias { metadata: metadata.clone(), updated: draft.now(), ..alias };
+    change::put_alias(draft, &alias)
+}
+
+/// A name for an entity that nobody named.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn free_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
+    loop {
+        let mut drawn = [0; 4];
+        draft.entropy().fill(&mut drawn);
+        let name = format!("entity_{}", hex::encode(drawn));
+        if rows::entity_named(draft, &name)?.is_none() {
+            return Ok(name);
+        }
+    }
+}

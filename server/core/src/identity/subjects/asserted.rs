@@ -1,0 +1,83 @@
+//! What an outside issuer says about a caller at a log-in: the metadata of its alias, and its external groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_model::{Id, Table};
+use keyward_state::Draft;
+use serde::Serialize;
+
+use super::admit::set_alias_metadata;
+use super::identity::Identity;
+use super::records::Alias;
+use super::{change, rows, rules};
+use crate::tables::mounts::Mount;
+use crate::error::Refusal;
+
+/// See the module. Each log-in replaces what the one before said.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
+pub struct Asserted {
+    /// Metadata of the alias.
+    pub metadata: BTreeMap<String, String>,
+    /// The issuer's names of the caller's groups.
+    pub groups: Vec<String>,
+}
+
+/// Takes the entity of an alias out of the groups that its issuer named. Without the alias, no log-in would correct them.
+pub(super) fn withdraw(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
+    Asserted::default().set_groups(draft, alias.place.mount, alias.entity).map(drop)
+}
+
+impl Asserted {
+    /// Updates the entity that was admitted as `name`, and gives its identity afterwards. Writes nothing if nothing differs.
+    ///
+    /// # Errors
+    /// The alias has the name in other letter case; the metadata is over its limits.
+    pub fn apply(
+        &self,
+        draft: &mut Draft<'_>,
+        mount: &Mount,
+        name: &str,
+        entity: Id,
+        identity: Identity,
+    ) -> Result<Identity, Refusal> {
+        let mut aliases = identity.subject.entity.iter().flat_map(|entity| &entity.aliases);
+        // Aliases are found without regard to case, but to an issuer `Ann` and `ann` may be two callers.
+        let known = aliases.find(|alias| alias.mount_accessor == mount.accessor && alias.name == name).ok_or(
+            Refusal::Forbidden(
+                "an entity alias has this name in other letter case; rename it if the caller is the same".into(),
+            ),
+        )?;
+        let mut changed = known.metadata != self.metadata;
+        if changed {
+            rules::metadata(&self.metadata)?;
+            set_alias_metadata(draft, mount, name, &self.metadata)?;
+        }
+        if !self.groups.is_empty() || !identity.subject.groups.is_empty() {
+            changed |= self.set_groups(draft, mount.id, entity)?;
+        }
+        if changed { Identity::of(draft, entity) } else { Ok(identity) }
+    }
+
+    /// Of the groups with an alias at this mount, the entity is in the named ones and no other. Says whether that is a change.
+    fn set_groups(&self, draft: &mut Draft<'_>, mount: Id, entity: Id) -> Result<bool, Refusal> {
+        let mut missing = BTreeSet::new();
+        for name in &self.groups {
+            let group = rows::group_at(draft, mount, name)?;
+            let exact = group.filter(|group| group.alias.as_ref().is_some_and(|alias| alias.place.name == *name));
+            missing.extend(exact.map(|group| group.id));
+        }
+        let mut has_left = false;
+        for group in rows::belongings(draft, entity)?.groups {
+            if !missing.remove(&group)
+                && rows::group(draft, group)?.and_then(|group| group.alias).is_some_and(|at| at.place.mount == mount)
+            {
+                draft.remove(Table::Subjects, &rows::member_key(rows::ENTITY_MEMBERS, group, entity))?;
+                has_left = true;
+            }
+        }
+        for group in &missing {
+            change::put_member(draft, rows::ENTITY_MEMBERS, *group, entity)?;
+        }
+        Ok(has_left || !missing.is_empty())
+    }
+}

@@ -1,0 +1,289 @@
+//! Changes of subjects: each leaves all rows that tell of an entity, an alias or a group in agreement.
+
+use keyward_model::{Id, Table};
+use keyward_state::{Columns, Draft};
+use serde::Serialize;
+
+use super::records::{Alias, Entity, Group, GroupAlias, GroupKind, Place};
+use super::rows::{self, Named, Rows as _};
+use super::{FORMAT, above, asserted, merge, rules};
+use crate::error::Refusal;
+use crate::formats;
+
+/// Puts an entity in place.
+///
+/// # Errors
+/// Another one has its name; a member of the cluster runs a release without entities.
+pub fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Result<(), Refusal> {
+    formats::demand(draft, FORMAT)?;
+    rules::name(&entity.name)?;
+    rules::metadata(&entity.metadata)?;
+    let name = |draft: &Draft<'_>, name: &str| rows::name_key(draft.keyring(), rows::ENTITY_NAMES, name);
+    let before = rows::entity(draft, entity.id)?.map(|before| name(draft, &before.name));
+    let now = name(draft, &entity.name);
+    point(draft, before, &now, &[entity.id], "entity name is already in use")?;
+    put(draft, rows::ENTITIES, entity.id, Id::ZERO, entity)
+}
+
+/// Removes an entity with its aliases, takes it out of its groups, and ends its tokens; none is no error.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn remove_entity(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
+    let Some(entity) = rows::entity(draft, id)? else { return Ok(()) };
+    let belongings = rows::belongings(draft, id)?;
+    for alias in belongings.aliases {
+        if let Some(alias) = rows::alias(draft, alias)? {
+            remove_alias(draft, &alias)?;
+        }
+    }
+    for group in belongings.groups {
+        draft.remove(Table::Subjects, &rows::member_key(rows::ENTITY_MEMBERS, group, id))?;
+    }
+    for merged in entity.merged {
+        draft.remove(Table::Subjects, &rows::key(rows::MERGED, merged))?;
+    }
+    let name = rows::name_key(draft.keyring(), rows::ENTITY_NAMES, &entity.name);
+    draft.remove(Table::Subjects, &name)?;
+    Ok(draft.remove(Table::Subjects, &rows::key(rows::ENTITIES, id))?)
+}
+
+/// Puts an alias in place.
+///
+/// # Errors
+/// Its entity has another one at the same log-in method; another alias has its name there.
+pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
+    rules::name(&alias.place.name)?;
+    rules::metadata(&alias.custom_metadata)?;
+    // `alias.metadata` is not checked: it may be that of a secret id, which has no such limits.
+    let others = rows::aliases_of(draft, alias.entity)?;
+    if others.iter().any(|other| other.id != alias.id && other.place.mount == alias.place.mount) {
+        return Err(Refusal::malformed("Alias already exists for requested entity and mount accessor"));
+    }
+    let before = rows::alias(draft, alias.id)?;
+    if let Some(moved) =
+        before.as_ref().filter(|old| (old.entity, old.place.mount) != (alias.entity, alias.place.mount))
+    {
+        asserted::withdraw(draft, moved)?;
+    }
+    let before = before.map(|before| place(draft, Named::Aliases, &before.place));
+    let now = place(draft, Named::Aliases, &alias.place);
+    point(draft, before, &now, &[alias.entity, alias.id], "another alias has this name and mount accessor")?;
+    put(draft, rows::ALIASES, alias.id, alias.entity, alias)
+}
+
+/// Removes an alias, and the memberships that came by it.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn remove_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
+    asserted::withdraw(draft, alias)?;
+    let name = place(draft, Named::Aliases, &alias.place);
+    draft.remove(Table::Subjects, &name)?;
+    Ok(draft.remove(Table::Subjects, &rows::key(rows::ALIASES, alias.id))?)
+}
+
+/// Removes the names that a log-in method knows entities and groups by, until `left` are removed or the command is full. Takes
+/// from `left` what it removes, and says whether none is left.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn remove_aliases_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
+    for of in [Named::Aliases, Named::Groups] {
+        let names = rows::places(draft.keyring(), of, mount);
+        for key in draft.keys_below(Table::Subjects, &names.0, None, left.saturating_add(1))? {
+            if *left == 0 || !draft.has_room(0) {
+                return Ok(false);
+            }
+            *left -= 1;
+            match of {
+                Named::Aliases => {
+                    if let Some(alias) = rows::alias_by_key(draft, &key)? {
+                        remove_alias(draft, &alias)?;
+                    }
+                }
+                Named::Groups => {
+                    if let Some(group) = rows::group_by_key(draft, &key)? {
+                        put_group(draft, &Group { alias: None, ..group })?;
+                    }
+                }
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// Puts a group in place; its members stay, except those that came by an alias which it no longer has.
+///
+/// # Errors
+/// Another one has its name or its alias; a member of the cluster runs a release without groups.
+pub fn put_group(draft: &mut Draft<'_>, group: &Group) -> Result<(), Refusal> {
+    formats::demand(draft, FORMAT)?;
+    rules::name(&group.name)?;
+    rules::metadata(&group.metadata)?;
+    let name = |draft: &Draft<'_>, name: &str| rows::name_key(draft.keyring(), rows::GROUP_NAMES, name);
+    let before = rows::group(draft, group.id)?;
+    let (old, now) = (before.as_ref().map(|before| name(draft, &before.name)), name(draft, &group.name));
+    point(draft, old, &now, &[group.id], "group name is already in use")?;
+    let old = before.and_then(|before| before.alias);
+    if old != group.alias {
+        if let Some(old) = old {
+            remove_group_alias(draft, &old)?;
+            if group.alias.as_ref().is_none_or(|alias| alias.place != old.place) {
+                set_members(draft, rows::ENTITY_MEMBERS, group.id, &[])?;
+            }
+        }
+        if let Some(alias) = &group.alias {
+            rules::name(&alias.place.name)?;
+            let now = place(draft, Named::Groups, &alias.place);
+            point(draft, None, &now, &[group.id], "another group has this alias")?;
+            let key = rows::key(rows::GROUP_ALIASES, alias.id);
+            draft.put(Table::Subjects, &key, Columns::default(), &group.id.0)?;
+        }
+    }
+    put(draft, rows::GROUPS, group.id, Id::ZERO, group)
+}
+
+/// Removes a group, and takes it out of those that it is in; none is no error. Its members stay.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn remove_group(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
+    let Some(group) = rows::group(draft, id)? else { return Ok(()) };
+    for of in [rows::ENTITY_MEMBERS, rows::GROUP_MEMBERS] {
+        for member in rows::members(draft, of, id)? {
+            draft.remove(Table::Subjects, &rows::member_key(of, id, member))?;
+        }
+    }
+    for above in rows::belongings(draft, id)?.groups {
+        draft.remove(Table::Subjects, &rows::member_key(rows::GROUP_MEMBERS, above, id))?;
+    }
+    if let Some(alias) = &group.alias {
+        remove_group_alias(draft, alias)?;
+    }
+    let name = rows::name_key(draft.keyring(), rows::GROUP_NAMES, &group.name);
+    draft.remove(Table::Subjects, &name)?;
+    Ok(draft.remove(Table::Subjects, &rows::key(rows::GROUPS, id))?)
+}
+
+fn remove_group_alias(draft: &mut Draft<'_>, alias: &GroupAlias) -> Result<(), Refusal> {
+    let name = place(draft, Named::Groups, &alias.place);
+    draft.remove(Table::Subjects, &name)?;
+    Ok(draft.remove(Table::Subjects, &rows::key(rows::GROUP_ALIASES, alias.id))?)
+}
+
+/// Lets a group have these entities and no other.
+///
+/// # Errors
+/// One does not exist; who is in the group is not for administrators to say.
+pub fn set_entities(draft: &mut Draft<'_>, group: &Group, wanted: &[Id]) -> Result<(), Refusal> {
+    if group.kind == GroupKind::External {
+        return Err(Refusal::malformed("member entities can't be set manually for external groups"));
+    }
+    for id in wanted {
+        rows::entity(draft, *id)?.ok_or_else(|| Refusal::malformed(format!("invalid entity ID \"{id}\"")))?;
+    }
+    set_members(draft, rows::ENTITY_MEMBERS, group.id, wanted)
+}
+
+/// Lets a group have these groups and no other.
+///
+/// # Errors
+/// One does not exist, or is above this one; who is in the group is not for administrators to say.
+pub fn set_groups(draft: &mut Draft<'_>, group: &Group, wanted: &[Id]) -> Result<(), Refusal> {
+    if group.kind == GroupKind::External {
+        return Err(Refusal::malformed("member groups can't be set for external groups"));
+    }
+    for id in wanted {
+        rows::group(draft, *id)?.ok_or_else(|| Refusal::malformed(format!("invalid group ID \"{id}\"")))?;
+    }
+    if above::closes_circle(group.id, wanted, |of| Ok::<_, Refusal>(rows::belongings(draft, of)?.groups))? {
+        return Err(Refusal::malformed("a group cannot be in itself, nor in a group that it contains"));
+    }
+    set_members(draft, rows::GROUP_MEMBERS, group.id, wanted)
+}
+
+fn set_members(draft: &mut Draft<'_>, of: Id, group: Id, wanted: &[Id]) -> Result<(), Refusal> {
+    let present = rows::members(draft, of, group)?;
+    for member in present.iter().filter(|member| !wanted.contains(member)) {
+        draft.remove(Table::Subjects, &rows::member_key(of, group, *member))?;
+    }
+    for member in wanted.iter().filter(|member| !present.contains(member)) {
+        put_member(draft, of, group, *member)?;
+    }
+    Ok(())
+}
+
+/// Puts one member into a group.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn put_member(draft: &mut Draft<'_>, of: Id, group: Id, member: Id) -> Result<(), Refusal> {
+    let columns = Columns { group: member.0.to_vec(), ..Columns::default() };
+    Ok(draft.put(Table::Subjects, &rows::member_key(of, group, member), columns, b"")?)
+}
+
+/// Makes entities part of `to`: it gets their aliases and groups, and their tokens stand for it. Their policies and their
+/// metadata are gone. Of several aliases at one log-in method the one in `keep` stays.
+///
+/// # Errors
+/// Several aliases at one method, and `keep` names none of them or several.
+pub fn merge_entities(draft: &mut Draft<'_>, mut to: Entity, from: &[Entity], keep: &[Id]) -> Result<(), Refusal> {
+    let mut aliases = rows::aliases_of(draft, to.id)?;
+    for entity in from {
+        aliases.append(&mut rows::aliases_of(draft, entity.id)?);
+    }
+    let merge::Aliases { kept, dropped } = merge::aliases(to.id, aliases, keep).map_err(Refusal::malformed)?;
+    for alias in &dropped {
+        remove_alias(draft, alias)?;
+    }
+    for entity in from {
+        for group in rows::belongings(draft, entity.id)?.groups {
+            put_member(draft, rows::ENTITY_MEMBERS, group, to.id)?;
+        }
+    }
+    for alias in &kept {
+        put_alias(draft, alias)?;
+    }
+    for entity in from {
+        remove_entity(draft, entity.id)?;
+        to.merged.push(entity.id);
+        to.merged.extend(&entity.merged);
+    }
+    for merged in &to.merged {
+        draft.put(Table::Subjects, &rows::key(rows::MERGED, *merged), Columns::default(), &to.id.0)?;
+    }
+    to.updated = draft.now();
+    put_entity(draft, &to)
+}
+
+fn place(draft: &Draft<'_>, of: Named, place: &Place) -> Vec<u8> {
+    rows::place_key(draft.keyring(), of, place.mount, &place.name)
+}
+
+/// Lets the name with the key `now` stand for `to`, and the one before for nothing.
+fn point(
+    draft: &mut Draft<'_>,
+    before: Option<Vec<u8>>,
+    now: &[u8],
+    to: &[Id],
+    taken: &'static str,
+) -> Result<(), Refusal> {
+    let renamed = before.as_deref() != Some(now);
+    let body: Vec<u8> = to.iter().flat_map(|id| id.0).collect();
+    match draft.row(now)? {
+        Some(_) if renamed => return Err(Refusal::malformed(taken)),
+        Some(row) if *row.body.expose() == body => return Ok(()),
+        _ => draft.put(Table::Subjects, now, Columns::default(), &body)?,
+    }
+    match before {
+        Some(before) if renamed => Ok(draft.remove(Table::Subjects, &before)?),
+        _ => Ok(()),
+    }
+}
+
+fn put(draft: &mut Draft<'_>, of: Id, id: Id, owner: Id, record: &impl Serialize) -> Result<(), Refusal> {
+    let body = serde_json::to_vec(record).map_err(|error| Refusal::internal(format!("subject: {error}")))?;
+    let group = if owner == Id::ZERO { Vec::new() } else { owner.0.to_vec() };
+    Ok(draft.put(Table::Subjects, &rows::key(of, id), Columns { group, ..Columns::default() }, &body)?)
+}

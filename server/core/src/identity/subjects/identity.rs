@@ -1,0 +1,128 @@
+//! What a token has beside its own: from the entity that it stands for, and from all groups that this one is in.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keyward_model::{Id, Table};
+use keyward_policy::{Subject, template};
+use keyward_wire::answer::Answer;
+
+use super::above;
+use super::rows::{self, Rows, Seen};
+use crate::error::Refusal;
+use crate::identity::token::{Session, Token};
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::MountTable;
+
+/// What an entity gives its tokens.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Identity {
+    /// The entity is there and not disabled. Otherwise its tokens and its log-ins are refused.
+    pub open: bool,
+    /// Names of policies, of the entity and of all groups above it; sorted.
+    pub policies: Vec<String>,
+    /// What templates in policies are filled with.
+    pub subject: Subject,
+}
+
+impl Identity {
+    /// What the entity with this id gives.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn of(rows: &mut impl Rows, id: Id) -> Result<Self, Refusal> {
+        let Some(entity) = rows::entity_now(rows, id)? else {
+            return Ok(Self { open: false, policies: Vec::new(), subject: Subject::default() });
+        };
+        let open = !entity.disabled;
+        let mut policies = BTreeSet::from_iter(entity.policies);
+        let mut groups = Vec::new();
+        for id in above::all(entity.id, |of| Ok::<_, Refusal>(rows::belongings(rows, of)?.groups))? {
+            // A group that a row of a member names is there: both go in one command.
+            let group = rows::group(rows, id)?.ok_or_else(|| Refusal::internal("a member of a group that is gone"))?;
+            policies.extend(group.policies);
+            groups.push(template::Group { id: id.to_uuid(), name: group.name, metadata: group.metadata });
+        }
+        let aliases = rows::aliases_of(rows, entity.id)?.into_iter().map(|alias| template::Alias {
+            mount_accessor: alias.place.accessor,
+            id: alias.id.to_uuid(),
+            name: alias.place.name,
+            custom_metadata: alias.custom_metadata,
+            metadata: alias.metadata,
+        });
+        let entity = template::Entity {
+            id: entity.id.to_uuid(),
+            name: entity.name,
+            metadata: entity.metadata,
+            aliases: aliases.collect(),
+        };
+        let subject = Subject { entity: Some(entity), groups };
+        Ok(Self { open, policies: policies.into_iter().collect(), subject })
+    }
+
+    /// Lets templates see the metadata of the login that made `token`. A later login under the same name, such as a job of
+    /// another branch, must not change what this token can read.
+    pub fn use_login_metadata(&mut self, mounts: &MountTable, token: &Token) {
+        let Some(mount) = token.login.as_ref().and_then(|login| mounts.iter().find(|at| at.id == login.mount)) else {
+            return;
+        };
+        let mut aliases = self.subject.entity.iter_mut().flat_map(|entity| &mut entity.aliases);
+        let alias = aliases.find(|alias| alias.mount_accessor == mount.accessor);
+        // An AppRole alias from an earlier release has no metadata until the next login, but a `deny` must hold at once.
+        if let Some(alias) = alias.filter(|alias| !alias.metadata.is_empty() || mount.kind == "approle") {
+            alias.metadata = token.meta.clone().unwrap_or_default();
+        }
+    }
+}
+
+impl Worker {
+    /// What a session has from whom it stands for; `None` if that is nobody. Rows are read after a change of any subject, and
+    /// what comes out as before is the same copy: rights that were compiled from it stay good.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn identity(&self, session: &Session) -> Result<Option<Arc<Identity>>, Refusal> {
+        let Some(entity) = session.token.entity else { return Ok(None) };
+        // Read first: a change that comes in between makes this old, never wrongly new.
+        let generation = self.app.barrier.generations().of(Table::Subjects);
+        let known = session.identity.load_full();
+        if let Some(known) = known.as_ref().filter(|known| known.0 == generation) {
+            return Ok(Some(Arc::clone(&known.1)));
+        }
+        let mut found = self.identity_of(entity)?;
+        if let Some(login) = session.token.login.as_ref().filter(|_| found.open) {
+            // The name that logged in may belong to another entity by now: who shuts that one means this token, too.
+            let keyring = self.app.barrier.keyring()?;
+            let owner =
+                rows::entity_at(&mut Seen { keyring: &keyring, reader: self.reader() }, login.mount, &login.alias)?;
+            if let Some(owner) = owner.filter(|owner| *owner != entity) {
+                found.open = self.identity_of(owner)?.open;
+            }
+            found.use_login_metadata(&self.tables()?.mounts, &session.token);
+        }
+        let identity = match known {
+            Some(known) if *known.1 == found => Arc::clone(&known.1),
+            _ => Arc::new(found),
+        };
+        session.identity.store(Some(Arc::new((generation, Arc::clone(&identity)))));
+        Ok(Some(identity))
+    }
+
+    /// What this entity gives its tokens now.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn identity_of(&self, entity: Id) -> Result<Identity, Refusal> {
+        let keyring = self.app.barrier.keyring()?;
+        Identity::of(&mut Seen { keyring: &keyring, reader: self.reader() }, entity)
+    }
+
+    /// The answer that tells of a token ([`Token::shown`]), with what it has from whom it stands for.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn shown(&self, token: &Token, shown: &str, ttl_s: i64) -> Result<Answer, Refusal> {
+        let identity = token.entity.map(|entity| self.identity_of(entity)).transpose()?;
+        Ok(token.shown(shown, ttl_s, &identity.map(|identity| identity.policies).unwrap_or_default()))
+    }
+}

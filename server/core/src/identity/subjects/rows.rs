@@ -1,0 +1,342 @@
+//! Where subjects lie in their table, and how they are found there.
+//!
+//! | row | key | `group` | body |
+//! |---|---|---|---|
+//! | entity | [`ENTITIES`], its id | | [`Entity`] |
+//! | name of an entity | [`ENTITY_NAMES`], sealed name | | the entity's id |
+//! | former id of an entity | [`MERGED`], that id | | the id of the entity that it became part of |
+//! | alias | [`ALIASES`], its id | the entity | [`Alias`] |
+//! | name of an alias | names of the log-in method, sealed name | | the ids of the entity and the alias |
+//! | group | [`GROUPS`], its id | | [`Group`] |
+//! | name of a group | [`GROUP_NAMES`], sealed name | | the group's id |
+//! | alias of a group | [`GROUP_ALIASES`], its id | | the group's id |
+//! | name of such an alias | names of the log-in method, sealed name | | the group's id |
+//! | member of a group | [`ENTITY_MEMBERS`] or [`GROUP_MEMBERS`], the group's id, the member's | the member | |
+//!
+//! Names are sealed with their ASCII letters in lower case, so no two differ by that alone. Log-in methods may write them
+//! either way. Entities and groups are found by their name as it is: policies judge the path that it is part of.
+
+use keyward_crypto::Keyring;
+use keyward_model::{Id, Table};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::{Draft, Opened};
+use keyward_storage::Reader;
+use serde::de::DeserializeOwned;
+
+use super::records::{Alias, Entity, Group, Place};
+use crate::error::Refusal;
+
+/// What the keys of entities begin with.
+pub const ENTITIES: Id = Id(*b"identity-entity-");
+/// Under which names of entities are sealed.
+pub const ENTITY_NAMES: Id = Id(*b"identity-e-name-");
+/// What the keys of entities that became part of another begin with.
+pub const MERGED: Id = Id(*b"identity-merged-");
+/// What the keys of aliases begin with.
+pub const ALIASES: Id = Id(*b"identity-alias--");
+/// What the keys of groups begin with.
+pub const GROUPS: Id = Id(*b"identity-group--");
+/// Under which names of groups are sealed.
+pub const GROUP_NAMES: Id = Id(*b"identity-g-name-");
+/// What the keys of groups' aliases begin with.
+pub const GROUP_ALIASES: Id = Id(*b"identity-g-alias");
+/// What the keys of entities in groups begin with.
+pub const ENTITY_MEMBERS: Id = Id(*b"identity-members");
+/// What the keys of groups in groups begin with.
+pub const GROUP_MEMBERS: Id = Id(*b"identity-subgrps");
+
+/// Whose names are sealed under a log-in method. No path begins with a slash, so they share no place with its own rows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Named {
+    /// Names of aliases.
+    Aliases,
+    /// Names of groups' aliases.
+    Groups,
+}
+
+/// The rows of subjects, as a request or a decision sees them.
+pub trait Rows {
+    /// The keys of names.
+    fn keyring(&self) -> &Keyring;
+
+    /// The row with this key, opened.
+    ///
+    /// # Errors
+    /// It cannot be read or does not open.
+    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal>;
+
+    /// Keys of all rows that belong to an entity or a group, in no particular order.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal>;
+
+    /// Keys of all rows whose key begins so, in order.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn keys_below(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal>;
+}
+
+impl Rows for Draft<'_> {
+    fn keyring(&self) -> &Keyring {
+        Draft::keyring(self)
+    }
+
+    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
+        Ok(self.get(Table::Subjects, key)?)
+    }
+
+    fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal> {
+        Ok(self.keys_in_group(Table::Subjects, &owner.0, usize::MAX >> 1)?)
+    }
+
+    fn keys_below(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+        Ok(Draft::keys_below(self, Table::Subjects, prefix, None, usize::MAX >> 1)?)
+    }
+}
+
+/// The state as one thread reads it.
+pub struct Seen<'a> {
+    /// Opens the rows.
+    pub keyring: &'a Keyring,
+    /// Sees one state.
+    pub reader: &'a Reader,
+}
+
+impl Rows for Seen<'_> {
+    fn keyring(&self) -> &Keyring {
+        self.keyring
+    }
+
+    fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal> {
+        let row = self.reader.row(Table::Subjects, key).map_err(storage)?;
+        Ok(row.map(|row| open(self.keyring, Table::Subjects, &row)).transpose()?)
+    }
+
+    fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal> {
+        let rows = self.reader.group(Table::Subjects, &owner.0, None, usize::MAX).map_err(storage)?;
+        Ok(rows.into_iter().map(|row| row.key).collect())
+    }
+
+    fn keys_below(&mut self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+        let rows = self.reader.children(Table::Subjects, prefix, None, usize::MAX).map_err(storage)?;
+        Ok(rows.into_iter().map(|row| row.key).collect())
+    }
+}
+
+impl std::fmt::Debug for Seen<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Seen").finish_non_exhaustive()
+    }
+}
+
+/// The key of something by its id.
+pub fn key(of: Id, id: Id) -> Vec<u8> {
+    [of.0, id.0].concat()
+}
+
+/// The key of a name.
+pub fn name_key(keyring: &Keyring, of: Id, name: &str) -> Vec<u8> {
+    keyring.names().key(of, name.to_ascii_lowercase().as_bytes())
+}
+
+/// What the keys of names at a log-in method begin with.
+pub fn places(keyring: &Keyring, of: Named, mount: Id) -> Id {
+    let folder: &[u8] = match of {
+        Named::Aliases => b"/aliases",
+        Named::Groups => b"/groups",
+    };
+    keyring.names().folder(mount, folder)
+}
+
+/// The key of a name at a log-in method.
+pub fn place_key(keyring: &Keyring, of: Named, mount: Id, name: &str) -> Vec<u8> {
+    name_key(keyring, places(keyring, of, mount), name)
+}
+
+/// The key of a member of a group, which is an entity or a group.
+pub fn member_key(of: Id, group: Id, member: Id) -> Vec<u8> {
+    [of.0, group.0, member.0].concat()
+}
+
+/// An entity by its id.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn entity(rows: &mut impl Rows, id: Id) -> Result<Option<Entity>, Refusal> {
+    record(rows, ENTITIES, id)
+}
+
+/// The entity that a token stands for: the one with this id, or the one that it became part of.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn entity_now(rows: &mut impl Rows, id: Id) -> Result<Option<Entity>, Refusal> {
+    if let Some(found) = entity(rows, id)? {
+        return Ok(Some(found));
+    }
+    named(rows, &key(MERGED, id))?.map_or(Ok(None), |id| entity(rows, id))
+}
+
+/// An entity by its name.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn entity_named(rows: &mut impl Rows, name: &str) -> Result<Option<Entity>, Refusal> {
+    let key = name_key(rows.keyring(), ENTITY_NAMES, name);
+    let found = named(rows, &key)?.map_or(Ok(None), |id| entity(rows, id))?;
+    Ok(found.filter(|entity| entity.name == name))
+}
+
+/// The id of the entity that a log-in method knows by this name.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn entity_at(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Id>, Refusal> {
+    let key = place_key(rows.keyring(), Named::Aliases, mount, name);
+    named(rows, &key)
+}
+
+/// An alias by its id.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn alias(rows: &mut impl Rows, id: Id) -> Result<Option<Alias>, Refusal> {
+    record(rows, ALIASES, id)
+}
+
+/// An alias by its name at a log-in method.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn alias_at(rows: &mut impl Rows, place: &Place) -> Result<Option<Alias>, Refusal> {
+    let key = place_key(rows.keyring(), Named::Aliases, place.mount, &place.name);
+    alias_by_key(rows, &key)
+}
+
+/// An alias by the key of its name.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn alias_by_key(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Alias>, Refusal> {
+    let Some(row) = rows.row(key)? else { return Ok(None) };
+    match ids(row.body.expose()).as_slice() {
+        [_, id] => alias(rows, *id),
+        _ => Err(Refusal::internal("the name of an alias names none")),
+    }
+}
+
+/// A group by its id.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn group(rows: &mut impl Rows, id: Id) -> Result<Option<Group>, Refusal> {
+    record(rows, GROUPS, id)
+}
+
+/// A group by its name.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn group_named(rows: &mut impl Rows, name: &str) -> Result<Option<Group>, Refusal> {
+    let key = name_key(rows.keyring(), GROUP_NAMES, name);
+    let found = named(rows, &key)?.map_or(Ok(None), |id| group(rows, id))?;
+    Ok(found.filter(|group| group.name == name))
+}
+
+/// A group by the id of its alias.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn group_with_alias(rows: &mut impl Rows, alias: Id) -> Result<Option<Group>, Refusal> {
+    named(rows, &key(GROUP_ALIASES, alias))?.map_or(Ok(None), |id| group(rows, id))
+}
+
+/// A group by what a log-in method calls it.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn group_at(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Group>, Refusal> {
+    let key = place_key(rows.keyring(), Named::Groups, mount, name);
+    group_by_key(rows, &key)
+}
+
+/// A group by the key of what a log-in method calls it.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn group_by_key(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Group>, Refusal> {
+    named(rows, key)?.map_or(Ok(None), |id| group(rows, id))
+}
+
+/// What belongs to an entity or a group.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Belongings {
+    /// Ids of an entity's aliases, sorted.
+    pub aliases: Vec<Id>,
+    /// Ids of the groups that it is in directly, sorted.
+    pub groups: Vec<Id>,
+}
+
+/// What belongs to an entity or a group: one look-up.
+///
+/// # Errors
+/// The rows cannot be read.
+pub fn belongings(rows: &mut impl Rows, owner: Id) -> Result<Belongings, Refusal> {
+    let mut found = Belongings::default();
+    for key in rows.keys_of(owner)? {
+        match ids(&key).as_slice() {
+            [ALIASES, alias] => found.aliases.push(*alias),
+            [ENTITY_MEMBERS | GROUP_MEMBERS, group, _] => found.groups.push(*group),
+            _ => return Err(Refusal::internal("something unknown belongs to an entity or a group")),
+        }
+    }
+    found.aliases.sort_unstable();
+    found.groups.sort_unstable();
+    Ok(found)
+}
+
+/// The aliases of an entity.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn aliases_of(rows: &mut impl Rows, entity: Id) -> Result<Vec<Alias>, Refusal> {
+    let ids = belongings(rows, entity)?.aliases;
+    let found: Result<Vec<_>, _> = ids.into_iter().map(|id| alias(rows, id)).collect();
+    Ok(found?.into_iter().flatten().collect())
+}
+
+/// The ids of the members of a group that are entities ([`ENTITY_MEMBERS`]) or groups ([`GROUP_MEMBERS`]), sorted.
+///
+/// # Errors
+/// The rows cannot be read.
+pub fn members(rows: &mut impl Rows, of: Id, group: Id) -> Result<Vec<Id>, Refusal> {
+    let keys = rows.keys_below(&key(of, group))?;
+    Ok(keys.iter().filter_map(|key| ids(key).get(2).copied()).collect())
+}
+
+fn record<T: DeserializeOwned>(rows: &mut impl Rows, of: Id, id: Id) -> Result<Option<T>, Refusal> {
+    rows.row(&key(of, id))?.map(|opened| decode(&opened)).transpose()
+}
+
+/// Reads the body of an entity, an alias or a group.
+///
+/// # Errors
+/// It is none.
+pub fn decode<T: DeserializeOwned>(opened: &Opened) -> Result<T, Refusal> {
+    serde_json::from_slice(opened.body.expose()).map_err(|error| Refusal::damaged("subject row", error))
+}
+
+/// The first id in the row of a name.
+fn named(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Id>, Refusal> {
+    let Some(row) = rows.row(key)? else { return Ok(None) };
+    let first = ids(row.body.expose()).first().copied();
+    first.map(Some).ok_or_else(|| Refusal::internal("a name of a subject names none"))
+}
+
+/// The ids that a key or a body consists of.
+fn ids(bytes: &[u8]) -> Vec<Id> {
+    bytes.as_chunks().0.iter().copied().map(Id).collect()
+}

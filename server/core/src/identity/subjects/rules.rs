@@ -1,0 +1,95 @@
+//! What may be kept of an entity, an alias or a group.
+
+use std::collections::BTreeMap;
+
+use keyward_policy::sanitize_policies;
+
+use crate::error::Refusal;
+
+/// The longest name of an entity, an alias or a group, in bytes. It is part of a row's key.
+const NAME_BYTES_MAX: usize = 512;
+/// Notes about one of them.
+const NOTES_MAX: usize = 64;
+/// Bytes of the name of a note.
+const NOTE_NAME_BYTES_MAX: usize = 128;
+/// Bytes of a note.
+const NOTE_BYTES_MAX: usize = 512;
+
+/// Names of policies in their one form. `root` is for tokens alone: it would reach everybody in a group.
+///
+/// # Errors
+/// [`Refusal::Malformed`]
+pub fn policies(given: &[String]) -> Result<Vec<String>, Refusal> {
+    let policies = sanitize_policies(given, false);
+    if policies.iter().any(|name| name == "root") {
+        return Err(Refusal::malformed("policies cannot contain root"));
+    }
+    Ok(policies)
+}
+
+/// A name that can be found again.
+///
+/// # Errors
+/// [`Refusal::Malformed`]
+pub fn name(name: &str) -> Result<(), Refusal> {
+    if name.is_empty() {
+        Err(Refusal::malformed("a name cannot be empty"))
+    } else if name.len() > NAME_BYTES_MAX {
+        Err(Refusal::malformed(format!("a name is longer than {NAME_BYTES_MAX} bytes")))
+    } else {
+        Ok(())
+    }
+}
+
+/// Notes that templates may put into paths.
+///
+/// # Errors
+/// [`Refusal::Malformed`]
+pub fn metadata(notes: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    if notes.len() > NOTES_MAX {
+        return Err(Refusal::malformed(format!("metadata has more than {NOTES_MAX} entries")));
+    }
+    for (name, note) in notes {
+        if name.is_empty() || name.len() > NOTE_NAME_BYTES_MAX {
+            return Err(Refusal::malformed(format!("a name in metadata has 1 to {NOTE_NAME_BYTES_MAX} bytes")));
+        }
+        if note.len() > NOTE_BYTES_MAX {
+            return Err(Refusal::malformed(format!("a value in metadata is longer than {NOTE_BYTES_MAX} bytes")));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_is_no_policy_of_an_entity_or_a_group() {
+        let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        assert_eq!(policies(&owned(&["Team", " a", "a", ""])).unwrap(), ["a", "team"]);
+        for given in [&["root"][..], &["a", " ROOT "]] {
+            assert_eq!(policies(&owned(given)), Err(Refusal::malformed("policies cannot contain root")));
+        }
+    }
+
+    #[test]
+    fn names_and_notes_have_bounds() {
+        for (text, fits) in [("", false), ("a", true), (&"a".repeat(512), true), (&"a".repeat(513), false)] {
+            assert_eq!(name(text).is_ok(), fits, "{}", text.len());
+        }
+        let notes = |count: usize, name: usize, note: usize| {
+            (0..count).map(|at| (format!("{at:0name$}"), "x".repeat(note))).collect::<BTreeMap<_, _>>()
+        };
+        for (given, fits) in [
+            (notes(0, 0, 0), true),
+            (notes(64, 128, 512), true),
+            (notes(65, 1, 1), false),
+            (notes(1, 129, 1), false),
+            (notes(1, 1, 513), false),
+            (BTreeMap::from([(String::new(), String::new())]), false),
+        ] {
+            assert_eq!(metadata(&given).is_ok(), fits, "{}", given.len());
+        }
+    }
+}

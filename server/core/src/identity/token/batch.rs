@@ -1,0 +1,156 @@
+//! Batch tokens: not stored. What is known of one is sealed in its text, so that any node proves and opens it without a
+//! look-up, and making one writes nothing.
+//!
+//! So none can be renewed, counted or revoked. One ends when its time is up, when its parent ends, when the log-in method that
+//! made it is disabled, and for all paths when its policies are deleted.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_crypto::Keyring;
+use keyward_model::{Id, Secret, Timestamp};
+use keyward_state::Draft;
+use serde::{Deserialize, Serialize};
+
+use super::{Origin, Token, TokenKind};
+use crate::error::Refusal;
+use crate::formats;
+
+/// How the text of each begins.
+const PREFIX: &str = "b.";
+
+/// Longest text of a batch token. It comes with every request, in a header.
+pub const TEXT_BYTES_MAX: usize = 4096;
+
+/// The first format whose members know batch tokens: others would refuse them.
+const FORMAT: u32 = 2;
+
+/// What is sealed in the text. A later release that needs more adds a form, since its texts live on through an upgrade.
+#[derive(Serialize, Deserialize)]
+enum Sealed {
+    First(Facts),
+}
+
+/// The members of [`Token`] that a batch token has.
+#[derive(Serialize, Deserialize)]
+struct Facts {
+    policies: Vec<String>,
+    path: String,
+    display_name: String,
+    meta: Option<BTreeMap<String, String>>,
+    orphan: bool,
+    /// Seconds since 1970.
+    created_s: i64,
+    ttl_s: i64,
+    bound_cidrs: Vec<String>,
+    /// Mount and alias.
+    login: Option<(Id, String)>,
+    role: Option<String>,
+    entity: Option<Id>,
+    /// Row key of the parent; empty for none.
+    parent: Vec<u8>,
+}
+
+/// Gives `token`, whose life has begun, out as a batch token, and takes from it what such a token does not have. `parent` is
+/// the row key of the token that it ends with; empty for none. Gives its text, which is kept nowhere.
+///
+/// # Errors
+/// It would be a root token or have limited uses; it is too long; a member of the cluster does not know batch tokens.
+pub fn issue(draft: &mut Draft<'_>, token: &mut Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
+    issue_in(formats::FIRST, draft, token, parent)
+}
+
+/// The same where `format` is known to be in use, which may save a look-up.
+///
+/// # Errors
+/// As [`issue`].
+pub fn issue_in(
+    format: u32,
+    draft: &mut Draft<'_>,
+    token: &mut Token,
+    parent: &[u8],
+) -> Result<Secret<String>, Refusal> {
+    if token.is_root() {
+        return Err(Refusal::malformed("batch tokens cannot be root tokens"));
+    }
+    if token.uses != 0 {
+        return Err(Refusal::malformed("batch tokens cannot have \"num_uses\" set"));
+    }
+    if format < FORMAT {
+        formats::demand(draft, FORMAT)?;
+    }
+    let facts = Sealed::First(Facts {
+        policies: take(&mut token.policies),
+        path: take(&mut token.path),
+        display_name: take(&mut token.display_name),
+        meta: token.meta.take(),
+        orphan: token.orphan,
+        created_s: token.created.seconds(),
+        ttl_s: token.creation_ttl_s,
+        bound_cidrs: take(&mut token.bound_cidrs),
+        login: token.login.take().map(|login| (login.mount, login.alias)),
+        role: token.role.take(),
+        entity: token.entity,
+        parent: parent.to_vec(),
+    });
+    let body = postcard::to_extend(&facts, Vec::with_capacity(512));
+    let body = body.map_err(|error| Refusal::internal(error.to_string()))?;
+    (*token, _) = facts.into_token();
+    let mut text = Secret::new(PREFIX.to_owned());
+    URL_SAFE_NO_PAD.encode_string(draft.keyring().seal_token(&body, draft.entropy()), text.expose_mut());
+    if text.expose().len() > TEXT_BYTES_MAX {
+        return Err(Refusal::malformed(
+            "a batch token carries its policies and metadata, and these are too long: ask for a service token",
+        ));
+    }
+    Ok(text)
+}
+
+/// Whether a text begins as a batch token does.
+pub fn is_like(text: &str) -> bool {
+    text.starts_with(PREFIX)
+}
+
+/// Proves and opens a batch token: what is known of it, and the row key of its parent. `None` for any other text.
+pub fn open(keyring: &Keyring, text: &str) -> Option<(Token, Vec<u8>)> {
+    let sealed = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
+    let body = keyring.open_token(&sealed).ok()?;
+    postcard::from_bytes(body.expose()).ok().map(Sealed::into_token)
+}
+
+impl Sealed {
+    /// The token, and the row key of its parent.
+    fn into_token(self) -> (Token, Vec<u8>) {
+        let Self::First(facts) = self;
+        let created = Timestamp(0).plus_seconds(facts.created_s);
+        let token = Token {
+            accessor: String::new(),
+            kind: TokenKind::Batch,
+            policies: facts.policies,
+            path: facts.path,
+            display_name: facts.display_name,
+            meta: facts.meta,
+            orphan: facts.orphan,
+            created,
+            issued: Some(created),
+            renewed: None,
+            creation_ttl_s: facts.ttl_s,
+            ttl_s: facts.ttl_s,
+            expires: Some(created.plus_seconds(facts.ttl_s)),
+            explicit_max_ttl_s: 0,
+            period_s: 0,
+            uses: 0,
+            uses_made: 0,
+            bound_cidrs: facts.bound_cidrs,
+            login: facts.login.map(|(mount, alias)| Origin { mount, alias }),
+            role: facts.role,
+            entity: facts.entity,
+            renewable: false,
+            cubbyhole: Id::ZERO,
+            imported: None,
+        };
+        (token, facts.parent)
+    }
+}

@@ -1,0 +1,148 @@
+//! Looks up tokens, and caches them decrypted.
+
+use std::sync::Arc;
+
+use keyward_crypto::Keyring;
+use keyward_model::{Table, Timestamp};
+
+use super::imported::Long;
+use super::{Session, Sessions, batch};
+use crate::error::Refusal;
+use crate::runtime::app::App;
+use crate::runtime::pause;
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Closed;
+
+/// The decrypted tokens of this node.
+#[derive(Debug, Default)]
+pub struct TokenCache {
+    /// Tokens that have a row.
+    pub sessions: Sessions,
+    /// Batch tokens, kept apart so that many of them cannot evict the others.
+    batches: Sessions,
+}
+
+impl NodeState for TokenCache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.sessions.clear();
+        self.batches.clear();
+    }
+
+    fn on_row_change(&self, table: Table, key: &[u8]) {
+        if table == Table::Tokens {
+            self.sessions.forget(key);
+        }
+    }
+
+    fn on_snapshot(&self) {
+        self.sessions.clear();
+    }
+}
+
+impl Worker {
+    /// The session that belongs to a token; `None` if there is no such token or it has ended.
+    ///
+    /// # Errors
+    /// Sealed, or the row cannot be read.
+    pub fn session(&self, token: &str) -> Result<Option<Arc<Session>>, Refusal> {
+        let keyring = self.app.barrier.keyring()?;
+        let key = super::key_of(&keyring, token);
+        match self.opened_batch(&keyring, &key, token) {
+            Some(session) => Ok(self.batch_lives(&session)?.then_some(session)),
+            None => match (self.session_by_key(&key)?, Long::read(token)) {
+                (Some(session), Some(long)) => Ok(long.is_signed_for(self, &session.token)?.then_some(session)),
+                (session, _) => Ok(session),
+            },
+        }
+    }
+
+    /// The batch token, opened; `None` if it is none.
+    fn opened_batch(&self, keyring: &Keyring, key: &[u8; 32], token: &str) -> Option<Arc<Session>> {
+        if !batch::is_like(token) {
+            return None;
+        }
+        let (found, generation) = self.app.state::<TokenCache>().batches.get(key);
+        found.or_else(|| {
+            let (opened, parent) = batch::open(keyring, token)?;
+            if pause::is_revoked(self, opened.created).unwrap_or(true) {
+                return None;
+            }
+            let session = Arc::new(Session::of_batch(*key, opened, parent, token));
+            self.app.state::<TokenCache>().batches.put(*key, Arc::clone(&session), generation);
+            Some(session)
+        })
+    }
+
+    /// Whether a batch token may be used: its time is not up, its ancestors live, and the log-in method that made it stands.
+    fn batch_lives(&self, session: &Session) -> Result<bool, Refusal> {
+        let (now, generation) = (self.app.barrier.judged_at(), self.app.state::<TokenCache>().sessions.generation());
+        if session.token.is_expired(now) || !self.family_lives(session, generation, now)? {
+            return Ok(false);
+        }
+        let Some(login) = &session.token.login else { return Ok(true) };
+        Ok(self.tables()?.mounts.iter().any(|mount| mount.id == login.mount && mount.closed != Some(Closed::Removing)))
+    }
+
+    /// The session with this row key. Batch tokens have no row.
+    ///
+    /// # Errors
+    /// Sealed, or the row cannot be read.
+    pub fn session_by_key(&self, key: &[u8; 32]) -> Result<Option<Arc<Session>>, Refusal> {
+        let now = self.app.barrier.judged_at();
+        let (session, generation) = self.opened_token(key)?;
+        let Some(session) = session else { return Ok(None) };
+        let ended = session.token.uses < 0 || session.token.is_expired(now);
+        Ok((!ended && self.family_lives(&session, generation, now)?).then_some(session))
+    }
+
+    /// The token, opened, as it stands in its row, and a generation of tokens in which it stood so.
+    fn opened_token(&self, key: &[u8; 32]) -> Result<(Option<Arc<Session>>, u64), Refusal> {
+        let sessions = &self.app.state::<TokenCache>().sessions;
+        let (found, generation) = sessions.get(key);
+        if found.is_some() {
+            return Ok((found, generation));
+        }
+        let Some(opened) = self.app.barrier.read(self.reader(), Table::Tokens, key)? else {
+            return Ok((None, generation));
+        };
+        let session = Arc::new(Session::new(*key, super::decode(&opened)?, opened.group));
+        sessions.put(*key, Arc::clone(&session), generation);
+        Ok((Some(session), generation))
+    }
+
+    /// Whether all ancestors of a token live: it ends with the first of them, also before its row is removed. The answer
+    /// is kept until any token changes.
+    fn family_lives(&self, session: &Session, generation: u64, now: Timestamp) -> Result<bool, Refusal> {
+        if session.parent.is_empty() {
+            return Ok(true);
+        }
+        let remembered = |session: &Session| {
+            session.family.load().as_ref().filter(|known| known.0 == generation).map(|known| known.1)
+        };
+        let until = match remembered(session) {
+            Some(until) => until,
+            None => {
+                let mut until: Option<Timestamp> = None;
+                let mut above = session.parent.clone();
+                while !above.is_empty() {
+                    let key = <[u8; 32]>::try_from(above.as_slice())
+                        .map_err(|_| Refusal::internal("a token's parent is not a token's key"))?;
+                    let Some(ancestor) = self.opened_token(&key)?.0 else { return Ok(false) };
+                    let known = remembered(&ancestor);
+                    for end in [ancestor.token.expires, known.flatten()].into_iter().flatten() {
+                        until = Some(until.map_or(end, |until| until.min(end)));
+                    }
+                    above = if known.is_some() { Vec::new() } else { ancestor.parent.clone() };
+                }
+                session.family.store(Some(Arc::new((generation, until))));
+                until
+            }
+        };
+        Ok(until.is_none_or(|end| now < end))
+    }
+}

@@ -1,0 +1,15 @@
+//! The way from a request to a response: routing, the policy enforcement point, and the interfaces of handlers.
+
+pub mod context;
+pub mod endpoint;
+pub mod grants;
+pub mod import;
+pub mod listing;
+pub mod login;
+pub mod pep;
+pub mod provider;
+pub mod registry;
+mod requested;
+pub mod route;
+pub mod router;
+pub mod wrapping;

@@ -1,0 +1,135 @@
+//! The cached decision of a grant without a number of uses. It is reused only while nothing that policies and rules can read
+//! has changed.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+
+use keyward_cedar::{Action, Ask, Attributes, Circumstances, Place, Resource};
+use keyward_model::secret_uri::Form;
+use keyward_model::{SecretUri, Timestamp};
+use keyward_policy::grant::{Grant, Revalidate};
+
+use super::inputs::Inputs;
+use crate::error::Refusal;
+use crate::identity::token::{Compiled, Session};
+use crate::request::Request;
+use crate::request::evidence::Sender;
+use crate::runtime::worker::Worker;
+
+/// A decision that permitted a use.
+#[derive(Debug)]
+pub struct CachedDecision {
+    /// When it was made.
+    pub at: Timestamp,
+    key: CacheKey,
+    /// A rule for this read has a condition on the time, so every use needs a decision of its own.
+    depends_on_time: bool,
+}
+
+/// The inputs of a decision, other than the time and the fields of the grant.
+#[derive(Debug)]
+pub(super) struct CacheKey {
+    /// Generations of the tables that decide.
+    pub(super) inputs: Inputs,
+    /// The token's compiled ACL policies. Each token has its own, and they are compiled anew when a policy or a path in one
+    /// expires, which changes no table.
+    acl: Option<Weak<Compiled>>,
+    /// `None` where there are no rules.
+    rule_inputs: Option<RuleInputs>,
+}
+
+/// The inputs that only rules read.
+#[derive(PartialEq, Eq, Debug)]
+struct RuleInputs {
+    source: IpAddr,
+    channel: &'static str,
+    sender: keyward_cedar::Sender,
+    secret: Option<Attributes>,
+}
+
+impl CacheKey {
+    /// The key for one use of `grant`. Take it before the decision, so that a change in between makes it stale.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub(super) fn of(
+        worker: &Worker,
+        request: &Request,
+        session: &Session,
+        sender: &Sender,
+        grant: &Grant,
+    ) -> Result<Self, Refusal> {
+        let inputs = Inputs::now(worker.app.barrier.generations());
+        // This also replaces `session.compiled` if it is out of date.
+        let has_rules = worker.rights(session)?.others().is_some();
+        let acl = session.compiled.load().as_ref().map(Arc::downgrade);
+        let rule_inputs = if has_rules {
+            let (source, channel, sender) = (request.source, request.face.channel(), sender.proof());
+            Some(RuleInputs { source, channel, sender, secret: attributes(worker, grant)? })
+        } else {
+            None
+        };
+        Ok(Self { inputs, acl, rule_inputs })
+    }
+
+    /// Whether both are for the same token under the same policies and rules.
+    fn has_same_policies(&self, other: &Self) -> bool {
+        let acls = self.acl.as_ref().zip(other.acl.as_ref());
+        self.inputs == other.inputs && acls.is_some_and(|(one, other)| one.ptr_eq(other))
+    }
+}
+
+impl CachedDecision {
+    /// The permit for a use with `key`, decided `at` this time. `previous` is the decision that it replaces.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub(super) fn new(
+        worker: &Worker,
+        session: &Session,
+        uri: &SecretUri,
+        key: CacheKey,
+        at: Timestamp,
+        previous: Option<&Self>,
+    ) -> Result<Self, Refusal> {
+        let depends_on_time = match previous.filter(|previous| previous.key.has_same_policies(&key)) {
+            Some(previous) => previous.depends_on_time,
+            None => depends_on_time(worker, session, uri, at)?,
+        };
+        Ok(Self { at, key, depends_on_time })
+    }
+
+    /// Whether it also permits a use with `key` at `now`.
+    pub(super) fn covers(&self, key: &CacheKey, now: Timestamp, revalidate: Revalidate) -> bool {
+        let is_due = match revalidate {
+            Revalidate::OnChange => false,
+            Revalidate::Interval(seconds) => now >= self.at.plus_seconds(i64::from(seconds)),
+            Revalidate::EachUse => true,
+        };
+        !is_due && !self.depends_on_time && self.key.has_same_policies(key) && self.key.rule_inputs == key.rule_inputs
+    }
+}
+
+/// The attributes of the grant's secret; `None` if its mount keeps none.
+fn attributes(worker: &Worker, grant: &Grant) -> Result<Option<Attributes>, Refusal> {
+    let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
+    let tables = worker.tables()?;
+    let mount = tables.mounts.get(&format!("{}/", uri.mount()));
+    let of = mount.and_then(|mount| Some((mount, mount.engine?.attributes()?)));
+    of.map(|(mount, of)| of(worker, mount, &uri.stored_path())).transpose()
+}
+
+/// Whether a rule about reads of `uri` by this caller has a condition on the time.
+fn depends_on_time(worker: &Worker, session: &Session, uri: &SecretUri, now: Timestamp) -> Result<bool, Refusal> {
+    let rights = worker.rights(session)?;
+    let Some(others) = rights.others() else { return Ok(false) };
+    let Some(rules) = &others.rules.set else { return Ok(true) };
+    let place = Place { scheme: &uri.scheme(), mount: uri.mount(), path: uri.path() };
+    // Attributes and circumstances play no part in which rules are in scope.
+    Ok(rules.depends_on_time(&Ask {
+        principal: others.principal,
+        action: Action::Read,
+        resource: Resource::Secret(place, &Attributes::DEFAULT),
+        circumstances: &Circumstances::at(now),
+    }))
+}

@@ -1,0 +1,126 @@
+//! Ends grants: one, or all that a selector means. And removes the rows of those that ended.
+
+use std::cell::RefCell;
+
+use keyward_model::event::EventKind;
+use keyward_model::{Table, Timestamp};
+use keyward_policy::grant::{Grant, Holder};
+use keyward_state::error::storage;
+
+use super::{audit, rows};
+use crate::audit::record::Facts;
+use crate::error::Refusal;
+use crate::pipeline::context::Context;
+use crate::runtime::worker::Worker;
+
+/// Rows that one command removes or changes at most.
+pub const ROWS_MAX: usize = 256;
+
+/// Which grants are meant. What is said must hold, and at least one thing is.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Selector {
+    /// Those of this holder.
+    pub holder: Option<Holder>,
+    /// Those whose URI begins so.
+    pub prefix: Option<String>,
+    /// Those that are bound to this key.
+    pub jkt: Option<String>,
+    /// Those of this run of a workflow.
+    pub workflow_run: Option<String>,
+    /// Those that older rules decided.
+    pub policy_version_before: Option<u64>,
+}
+
+impl Selector {
+    /// Whether a grant is meant.
+    pub fn means(&self, grant: &Grant) -> bool {
+        let is = |wanted: &Option<String>, has: &Option<String>| wanted.is_none() || wanted == has;
+        self.holder.is_none_or(|holder| holder == grant.holder)
+            && self.prefix.as_ref().is_none_or(|prefix| grant.uri.starts_with(prefix))
+            && is(&self.jkt, &grant.jkt)
+            && is(&self.workflow_run, &grant.workflow_run)
+            && self.policy_version_before.is_none_or(|version| grant.policy_version < version)
+    }
+}
+
+/// Revokes the grants that a selector means, in commands of bounded size, and returns their number. It reads all grants of the
+/// selector's holder, or all grants if it names none.
+///
+/// # Errors
+/// Those of [`Context::write_piece`]. What was revoked by then stays revoked.
+pub async fn revoke(context: &Context<'_>, selector: &Selector) -> Result<u64, Refusal> {
+    let (mut after, mut revoked) = (None, 0);
+    loop {
+        let (found, next) = context.worker.grants_of(selector.holder.as_ref(), after.as_deref(), ROWS_MAX)?;
+        let meant: Vec<_> = found.into_iter().filter(|(_, grant)| selector.means(grant)).map(|(key, _)| key).collect();
+        if !meant.is_empty() {
+            revoked += revoke_rows(context, &meant).await?;
+        }
+        if next.is_none() {
+            return Ok(revoked);
+        }
+        after = next;
+        // A page without a match awaits nothing, and the scan would block the worker's other requests.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Revokes the grants with these row keys in one command, with a record for each, and returns how many had not ended yet.
+///
+/// # Errors
+/// Those of [`Context::write_piece`].
+pub async fn revoke_rows(context: &Context<'_>, row_keys: &[[u8; 32]]) -> Result<u64, Refusal> {
+    let (keys, request) = (context.keys()?, context.facts().borrow().clone());
+    context
+        .write_piece(|draft| {
+            let mut revoked = 0;
+            for key in row_keys {
+                let Some(mut grant) = rows::get(draft, key)? else { continue };
+                if grant.revoke(draft.now()) {
+                    rows::put(draft, key, &grant)?;
+                    let facts = audit::revocation(&request, &keys, &grant);
+                    if revoked == 0 {
+                        context.note(|own| own.tell_as(facts));
+                    } else {
+                        context.also(draft, facts)?;
+                    }
+                    revoked += 1;
+                }
+            }
+            Ok(revoked)
+        })
+        .await
+}
+
+/// Removes the rows of grants that ended long enough ago, in one command, and says how many: 0 when nothing is due, or while sealed.
+///
+/// # Errors
+/// No audit record can be written, a row cannot be read, or nothing can be written.
+pub async fn reap(worker: &Worker) -> Result<usize, Refusal> {
+    let barrier = &worker.app.barrier;
+    if barrier.is_sealed() {
+        return Ok(0);
+    }
+    let due = worker.reader().due(Table::Grants, barrier.judged_at().0, ROWS_MAX).map_err(storage)?;
+    if due.is_empty() {
+        return Ok(0);
+    }
+    let mut facts = Facts::of_server(barrier);
+    facts.set(EventKind::SysConfig, "administer", "system");
+    facts.object = Some("expired grants");
+    let is_due = |row: Option<i64>, now: Timestamp| row.is_some_and(|due| due <= now.0);
+    let (removed, _) = worker
+        .write(&RefCell::new(facts), |draft| {
+            let mut removed = 0;
+            for row in &due {
+                let now = draft.now();
+                if draft.get(Table::Grants, &row.key)?.is_some_and(|row| is_due(row.due, now)) {
+                    draft.remove(Table::Grants, &row.key)?;
+                    removed += 1;
+                }
+            }
+            Ok(removed)
+        })
+        .await?;
+    Ok(removed)
+}

@@ -1,0 +1,248 @@
+//! Makes grants: the decision, its bounds, and the command that writes them.
+
+use std::borrow::Cow;
+
+use keyward_cedar::{Action, Revalidate as Demanded, Terms};
+use keyward_model::event::Ulid;
+use keyward_model::{SecretUri, Table, Timestamp};
+use keyward_node::config::{GRANT_TTL_S_MAX, GRANT_USES_MAX};
+use keyward_node::tls::client;
+use keyward_policy::grant::{Bounds, Grant, Revalidate};
+use keyward_state::Draft;
+
+use super::handle::{self, Handle};
+use super::{FORMAT, audit, rows};
+use crate::audit::denial::Outcome;
+use crate::audit::record::Facts;
+use crate::audit::references;
+use crate::authorization::decision::Ruling;
+use crate::error::{Problem, Refusal};
+use crate::formats;
+use crate::pipeline::context::Context;
+use crate::pipeline::grants::GrantState;
+use crate::request::question::Question;
+
+/// What somebody wants a grant for.
+#[derive(Debug)]
+pub struct Wanted {
+    /// The secret, its key and version.
+    pub uri: SecretUri,
+    /// What is to be done with it.
+    pub action: Action,
+    /// What for.
+    pub purpose: Option<String>,
+    /// Seconds that it shall hold at most.
+    pub ttl_s: Option<u32>,
+    /// How often it shall be used at most.
+    pub uses: Uses,
+    /// The run of a workflow that it is for.
+    pub workflow_run: Option<String>,
+    /// The step of that workflow.
+    pub workflow_node: Option<String>,
+    /// The request that makes it with others.
+    pub batch: Option<String>,
+}
+
+/// How often a grant shall be used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Uses {
+    /// The configuration says.
+    Unsaid,
+    /// Any number of times.
+    Any,
+    /// So often at most.
+    Count(u32),
+}
+
+/// A grant that was decided, and is written next.
+#[derive(Debug)]
+pub struct Judged {
+    grant: Grant,
+    ttl_s: u32,
+    ruling: Ruling,
+    /// Its audit record.
+    facts: Facts,
+}
+
+/// A grant that was written.
+#[derive(Debug)]
+pub struct Issued {
+    /// For its holder alone.
+    pub handle: Handle,
+    /// The grant.
+    pub grant: Grant,
+    /// The decision.
+    pub ruling: Ruling,
+}
+
+/// Decides whether the caller gets what it wants, and within which bounds. The secret, the purpose and the decision go into
+/// `facts`, the audit record of this one grant or of its refusal.
+///
+/// # Errors
+/// [`Refusal::Denied`]; the mount is none of the caller's.
+pub fn judge(context: &Context<'_>, wanted: Wanted, facts: &mut Facts) -> Result<Judged, Refusal> {
+    let (session, enforcement) = (context.session()?, &context.worker.app.config.enforcement);
+    facts.tell_secret(references::of_uri(&*context.keys()?, &wanted.uri.to_string()));
+    facts.action = Some(wanted.action.name());
+    facts.details.get_or_insert_default().purpose_of_use = wanted.purpose.clone().map(Cow::Owned);
+    let ruling = decide(context, &wanted)?;
+    facts.details.get_or_insert_default().decision_id = Some(Cow::Owned(ruling.id()));
+    if let Some(decision) = &ruling.rules {
+        facts.tell_decision(decision, ruling.rules_version, ruling.id());
+    }
+    let ruling = ruling.demand()?;
+    let terms = ruling.terms().unwrap_or_default();
+    let ttl_s = wanted.ttl_s.unwrap_or(enforcement.grant_ttl_default).min(terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX));
+    let max_uses = match (wanted.uses, terms.max_uses) {
+        (Uses::Any, None) => None,
+        (Uses::Any | Uses::Unsaid, Some(bound)) => Some(bound),
+        (Uses::Unsaid, None) => Some(enforcement.grant_max_uses_default),
+        (Uses::Count(count), bound) => Some(count.min(bound.unwrap_or(GRANT_USES_MAX))),
+    };
+    let grant = Grant {
+        id: Ulid(0),
+        holder: rows::holder(session),
+        made_with: session.key,
+        action: wanted.action.name().to_owned(),
+        uri: wanted.uri.to_string(),
+        purpose: wanted.purpose,
+        audience: enforcement.secrets_audience.clone(),
+        jkt: context.permit.sender().jkt().map(str::to_owned),
+        x5t: context.permit.sender().x5t().map(str::to_owned),
+        issued: Timestamp(0),
+        expires: Timestamp(0),
+        max_uses,
+        uses: 0,
+        revalidate: revalidate(terms.revalidate),
+        renewable: terms.renewable,
+        decision: ruling.id(),
+        policy_version: ruling.rules_version,
+        drifts: 0,
+        batch: wanted.batch,
+        workflow_run: wanted.workflow_run,
+        workflow_node: wanted.workflow_node,
+        revoked: false,
+    };
+    Ok(Judged { grant, ttl_s, ruling, facts: facts.clone() })
+}
+
+/// Asks what a plain read asks. The first refusal of a request is remembered for `authz explain`.
+fn decide(context: &Context<'_>, wanted: &Wanted) -> Result<Ruling, Refusal> {
+    let (worker, session, request) = (context.worker, context.session()?, context.request);
+    let mut question = Question {
+        purpose: wanted.purpose.as_deref(),
+        sender: context.permit.sender().proof(),
+        ..Question::of_uri(&wanted.uri, wanted.action)
+    };
+    let mut ruling = worker.rule(session, request, &question)?;
+    if ruling.outcome == Outcome::OtherMount {
+        // Whether the scheme fits shows whether the mount exists, so only a caller with rights on the path is told.
+        let on_path = Question { scheme: None, ..question.clone() };
+        let ruling_on_path = worker.rule(session, request, &on_path)?;
+        if !ruling_on_path.is_allowed() {
+            (question, ruling) = (on_path, ruling_on_path);
+        }
+    }
+    if !ruling.is_allowed() && context.facts().borrow().refused.is_none() {
+        let refused = worker.note_refused(session, request, None, Some(&question));
+        context.note(|facts| facts.refused = Some(refused));
+    }
+    Ok(ruling)
+}
+
+/// Writes grants that were decided, all in one command. `jti` is an id of the caller's that no other grant of theirs may have had.
+/// `renews` is the row key of a grant that the same command revokes.
+///
+/// # Errors
+/// [`Problem::JTI_REPLAYED`], [`Problem::GRANT_NOT_RENEWABLE`], and those of [`Context::write`].
+pub async fn write(
+    context: &Context<'_>,
+    judged: Vec<Judged>,
+    jti: Option<&str>,
+    renews: Option<&[u8; 32]>,
+) -> Result<Vec<Issued>, Refusal> {
+    let (session, entropy) = (context.session()?, context.worker.app.barrier.entropy());
+    let ends = session.token.expires;
+    let handles: Vec<Handle> = judged.iter().map(|_| Handle::fresh(entropy)).collect();
+    let (keys, request) = (context.keys()?, context.facts().borrow().clone());
+    let grants = context
+        .write(|draft| {
+            formats::demand(draft, if context.permit.sender().x5t().is_some() { client::FORMAT } else { FORMAT })?;
+            let mut written = Vec::with_capacity(judged.len());
+            for (judged, handle) in judged.iter().zip(&handles) {
+                let key = handle.key();
+                let (issued, mut expires) = (draft.now(), draft.now().plus_seconds(i64::from(judged.ttl_s)));
+                // It does not outlive the token that it was made with.
+                expires = ends.map_or(expires, |end| end.min(expires));
+                let grant = Grant { id: handle::id_of(&key, issued), issued, expires, ..judged.grant.clone() };
+                rows::put(draft, &key, &grant)?;
+                written.push(grant);
+            }
+            if let (Some(jti), Some(first)) = (jti, written.first()) {
+                once(draft, jti, first)?;
+            }
+            let revoked = renews.map(|key| revoke_renewed(draft, key)).transpose()?.flatten();
+            // Last, so that the record of a refusal names no grant that was never issued.
+            for (at, (judged, grant)) in judged.iter().zip(&written).enumerate() {
+                let mut facts = judged.facts.clone();
+                facts.tell_grant(grant);
+                if at == 0 {
+                    context.note(|own| own.tell_as(facts));
+                } else {
+                    context.also(draft, facts)?;
+                }
+            }
+            if let Some(grant) = &revoked {
+                context.also(draft, audit::revocation(&request, &keys, grant))?;
+            }
+            Ok(written)
+        })
+        .await?;
+    grants.iter().for_each(|_| context.worker.app.state::<GrantState>().counts.issued.note());
+    let rulings = judged.into_iter().map(|judged| judged.ruling);
+    Ok(handles
+        .into_iter()
+        .zip(grants)
+        .zip(rulings)
+        .map(|((handle, grant), ruling)| Issued { handle, grant, ruling })
+        .collect())
+}
+
+/// Revokes the grant that a renewal replaces, and returns it unless it had expired.
+fn revoke_renewed(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refusal> {
+    // Another renewal or a revocation may have come first.
+    let grant = rows::get(draft, key)?.filter(|grant| !grant.revoked);
+    let mut grant = grant.ok_or(Refusal::Problem(Problem::GRANT_NOT_RENEWABLE))?;
+    if !grant.revoke(draft.now()) {
+        return Ok(None);
+    }
+    rows::put(draft, key, &grant)?;
+    Ok(Some(grant))
+}
+
+/// An id of the caller's makes one grant, or one batch, as long as that is known.
+fn once(draft: &mut Draft<'_>, jti: &str, grant: &Grant) -> Result<(), Refusal> {
+    let key = rows::key_of_jti(&grant.holder, jti, |text| draft.keyring().token_hash(text));
+    let now = draft.now();
+    if draft.get(Table::Grants, &key)?.is_some_and(|row| row.due.is_some_and(|due| due > now.0)) {
+        return Err(Refusal::Problem(Problem::JTI_REPLAYED));
+    }
+    rows::remember_jti(draft, &key, grant)
+}
+
+/// The bounds that rules put on a grant.
+pub(super) fn bounds(terms: &Terms) -> Bounds {
+    Bounds {
+        ttl_s: terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX),
+        max_uses: terms.max_uses,
+        revalidate: revalidate(terms.revalidate),
+    }
+}
+
+fn revalidate(demanded: Demanded) -> Revalidate {
+    match demanded {
+        Demanded::OnChange => Revalidate::OnChange,
+        Demanded::Interval(seconds) => Revalidate::Interval(seconds),
+        Demanded::EachUse => Revalidate::EachUse,
+    }
+}

@@ -1,0 +1,140 @@
+//! The rows of grants: by the hash of the handle, grouped by holder.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use keyward_model::event::Ulid;
+use keyward_model::{Id, Table};
+use keyward_policy::grant::{Grant, Holder};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft};
+
+use super::cache::CachedDecision;
+use super::handle;
+use crate::error::Refusal;
+use crate::identity::token::Session;
+use crate::pipeline::grants::GrantState;
+use crate::runtime::worker::Worker;
+
+/// For how long a grant that has ended is still known, in seconds: whoever presents it learns what became of it.
+const REMEMBERED_S: i64 = 600;
+
+/// A grant, opened, and what it was last decided by.
+#[derive(Debug)]
+pub struct OpenedGrant {
+    /// The key of its row.
+    pub key: [u8; 32],
+    /// As its row has it.
+    pub grant: Grant,
+    /// The last decision of this process that permitted a use.
+    pub decided: ArcSwapOption<CachedDecision>,
+}
+
+/// Grants with the keys of their rows, and the key after which the next page begins, if there may be one.
+pub type Page = (Vec<([u8; 32], Grant)>, Option<Vec<u8>>);
+
+/// Whose the grants are that a session makes.
+pub fn holder(session: &Session) -> Holder {
+    session.token.entity.map_or(Holder::Token(session.key), Holder::Entity)
+}
+
+/// The grant of this row key, as all commands before this one leave it.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn get(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refusal> {
+    draft.get(Table::Grants, key)?.map(|opened| decode(opened.body.expose())).transpose()
+}
+
+/// Puts a grant in place.
+///
+/// # Errors
+/// The row's predecessor cannot be read.
+pub fn put(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
+    let body = serde_json::to_vec(grant).map_err(|error| Refusal::internal(format!("grant: {error}")))?;
+    let due = Some(grant.expires.plus_seconds(REMEMBERED_S).0);
+    Ok(draft.put(Table::Grants, key, Columns { group: grant.holder.group().to_vec(), due, head: None }, &body)?)
+}
+
+/// The key under which it is remembered that a holder used an id for a grant.
+pub fn key_of_jti(holder: &Holder, jti: &str, hash: impl FnOnce(&[u8]) -> [u8; 32]) -> [u8; 32] {
+    hash(&[b"grant jti\0", holder.group(), b"\0", jti.as_bytes()].concat())
+}
+
+/// Remembers an id for as long as a grant that was made with it is known. Such a row has no group and no body.
+///
+/// # Errors
+/// The row's predecessor cannot be read.
+pub fn remember_jti(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
+    let due = Some(grant.expires.plus_seconds(REMEMBERED_S).0);
+    Ok(draft.put(Table::Grants, key, Columns { due, ..Columns::default() }, b"")?)
+}
+
+fn decode(body: &[u8]) -> Result<Grant, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::damaged("grant row", error))
+}
+
+impl Worker {
+    /// The grant of this row key, as the state that can be read now has it.
+    ///
+    /// # Errors
+    /// Sealed, or the row cannot be read.
+    pub fn grant(&self, key: &[u8; 32]) -> Result<Option<Arc<OpenedGrant>>, Refusal> {
+        let copies = &self.app.state::<GrantState>().opened;
+        let (found, generation) = copies.get(key);
+        if found.is_some() {
+            return Ok(found);
+        }
+        let opened = self.app.barrier.read(self.reader(), Table::Grants, key)?;
+        let Some(opened) = opened.filter(|opened| !opened.group.is_empty()) else { return Ok(None) };
+        let grant = decode(opened.body.expose())?;
+        let opened = Arc::new(OpenedGrant { key: *key, grant, decided: ArcSwapOption::empty() });
+        copies.put(*key, Arc::clone(&opened), generation);
+        Ok(Some(opened))
+    }
+
+    /// The grant with this id.
+    ///
+    /// # Errors
+    /// As [`Worker::grant`].
+    pub fn grant_by_id(&self, id: Ulid) -> Result<Option<Arc<OpenedGrant>>, Refusal> {
+        let rows = self.reader().children(Table::Grants, &handle::prefix_of(id), None, 2).map_err(storage)?;
+        for row in rows {
+            let Ok(key) = <[u8; 32]>::try_from(row.key.as_slice()) else { continue };
+            if let Some(found) = self.grant(&key)?.filter(|found| found.grant.id == id) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A page of the grants of one holder, or of all holders, after the key `after`. It reads at most `limit` rows, and has
+    /// fewer grants where some of those are rows of a `jti`.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn grants_of(&self, holder: Option<&Holder>, after: Option<&[u8]>, limit: usize) -> Result<Page, Refusal> {
+        let (keys, reader) = (self.app.barrier.keyring()?, self.reader());
+        let rows = match holder {
+            Some(holder) => reader.group(Table::Grants, holder.group(), after, limit),
+            None => reader.scan(Table::Grants, after, limit),
+        };
+        let rows = rows.map_err(storage)?;
+        let last = rows.last().filter(|_| rows.len() >= limit).map(|row| row.key.clone());
+        let grants = rows.iter().filter(|row| !row.group.is_empty()).filter_map(|row| {
+            let key = <[u8; 32]>::try_from(row.key.as_slice()).ok()?;
+            let opened = open(&keys, Table::Grants, row).map_err(Refusal::from);
+            Some(opened.and_then(|opened| Ok((key, decode(opened.body.expose())?))))
+        });
+        Ok((grants.collect::<Result<_, _>>()?, last))
+    }
+}
+
+/// Whether a session is one of the holder's.
+pub fn is_holder(session: &Session, holder: &Holder) -> bool {
+    match holder {
+        Holder::Entity(id) => session.token.entity == Some(Id(id.0)),
+        Holder::Token(key) => session.token.entity.is_none() && session.key == *key,
+    }
+}

@@ -1,0 +1,109 @@
+//! What a request writes that presents a grant, before it does anything: the use is in the log before the value leaves the server.
+//!
+//! A crash between the two loses the use. None is ever given back, and none is counted twice: a use belongs to the one request
+//! that waits for its command.
+
+use std::cell::RefCell;
+
+use keyward_model::event::EventKind;
+use keyward_policy::grant::Grant;
+
+use super::present::{Owed, ended};
+use super::{Presented, audit, rows};
+use crate::audit::record::Facts;
+use crate::error::{Problem, Refusal};
+use crate::pipeline::context::Context;
+use crate::pipeline::grants::GrantState;
+use crate::request::question::Wanted;
+
+/// How often a use is decided anew because what decides keeps changing.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Writes what the presented grant owes, and gives the grant as it stands now.
+///
+/// # Errors
+/// It cannot be used any more; it was presented without its key; a new decision refuses what it allows. Those of
+/// [`Context::write`].
+pub async fn settle(context: &Context<'_>, presented: &Presented, wanted: &Wanted<'_>) -> Result<Grant, Refusal> {
+    let mut presented = presented.clone();
+    let counts = &context.worker.app.state::<GrantState>().counts;
+    for _ in 0..ATTEMPTS_MAX {
+        let opened = &presented.opened;
+        match presented.owed {
+            Owed::Nothing => {
+                note(context, &opened.grant);
+                counts.hit.note();
+                return Ok(opened.grant.clone());
+            }
+            Owed::Drift => {
+                context.note(|facts| facts.tell_grant(&opened.grant));
+                let facts = Facts { kind: EventKind::BindingDrift, ..context.facts().borrow().clone() };
+                change(context, &presented, facts, |grant, now| grant.drift(now)).await?;
+                return Err(Refusal::Problem(Problem::BINDING_DRIFT));
+            }
+            Owed::Revocation => {
+                context.note(|facts| facts.tell_grant(&opened.grant));
+                let facts = audit::revocation(&context.facts().borrow(), &*context.keys()?, &opened.grant);
+                change(context, &presented, facts, |grant, now| {
+                    grant.revoke(now);
+                })
+                .await?;
+                counts.revoked.note();
+                return Err(Refusal::Denied);
+            }
+            Owed::Use(inputs, bounds) => {
+                let used = context
+                    .write(|draft| {
+                        if !inputs.stand(draft) {
+                            return Ok(None);
+                        }
+                        let grant = rows::get(draft, &opened.key)?;
+                        let mut grant = grant.ok_or(Refusal::Problem(Problem::GRANT_NOT_FOUND))?;
+                        if let Some(bounds) = &bounds {
+                            grant.narrow(bounds);
+                        }
+                        grant.take(draft.now()).map_err(|standing| ended(counts, standing))?;
+                        rows::put(draft, &opened.key, &grant)?;
+                        note(context, &grant);
+                        Ok(Some(grant))
+                    })
+                    .await?;
+                if let Some(grant) = used {
+                    counts.hit.note();
+                    return Ok(grant);
+                }
+            }
+        }
+        // Something changed that decides. The mark of the request went with the attempt.
+        context.refuse_again()?;
+        let sender = context.permit.sender();
+        presented = context.worker.present(context.request, context.session()?, sender, wanted)?;
+    }
+    Err(Refusal::Unavailable("what decides about this grant changed too often; try again".into()))
+}
+
+/// Makes the record of the request tell of the grant.
+fn note(context: &Context<'_>, grant: &Grant) {
+    context.note(|facts| {
+        facts.kind = EventKind::GrantUsed;
+        facts.tell_grant(grant);
+    });
+}
+
+/// Changes a grant on whose strength nothing is done, with a record of its own.
+async fn change(
+    context: &Context<'_>,
+    presented: &Presented,
+    facts: Facts,
+    change: impl Fn(&mut Grant, keyward_model::Timestamp),
+) -> Result<(), Refusal> {
+    let key = &presented.opened.key;
+    let facts = RefCell::new(facts);
+    let written = context.worker.write(&facts, |draft| {
+        let Some(mut grant) = rows::get(draft, key)? else { return Ok(()) };
+        let before = grant.clone();
+        change(&mut grant, draft.now());
+        if grant == before { Ok(()) } else { rows::put(draft, key, &grant) }
+    });
+    written.await.map(drop)
+}

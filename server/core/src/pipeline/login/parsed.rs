@@ -1,0 +1,129 @@
+//! Parsed copies of the configurations and roles of log-in methods, with the keys and connections that belong to them.
+//!
+//! After any change of an entry, the next use reads the row and compares it with the bytes that the copy was made of. So a copy
+//! outlives changes of other rows, and none needs to be invalidated.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use keyward_model::{Id, SecretBytes, Table};
+use keyward_state::Draft;
+use keyward_state::tree::Tree;
+use serde::de::DeserializeOwned;
+
+use crate::error::Refusal;
+use crate::pipeline::login::Logins;
+use crate::runtime::worker::Worker;
+
+/// Copies of one mount. At the limit its roles are dropped; its configuration, which holds fetched keys, stays.
+const COPIES_MAX: usize = 4096;
+
+/// The copies of one mount, by path.
+type Copies = HashMap<String, Arc<dyn Any + Send + Sync>>;
+
+/// The copies of all mounts, for all threads.
+#[derive(Default)]
+pub struct Cache(RwLock<HashMap<Id, Copies>>);
+
+/// A row and its parsed content.
+pub struct Parsed<T> {
+    key: Vec<u8>,
+    body: SecretBytes,
+    /// The last generation of the entries in which the row was seen to be this.
+    seen: AtomicU64,
+    value: T,
+}
+
+impl Cache {
+    /// Drops all copies.
+    pub fn clear(&self) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+}
+
+/// The entry at `path` below a mount, as this thread can read it.
+///
+/// # Errors
+/// Sealed, or the row cannot be read.
+pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
+    worker: &Worker,
+    mount: Id,
+    path: &str,
+) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
+    let (barrier, cache) = (&worker.app.barrier, &worker.app.state::<Logins>().parsed.0);
+    let kept = |all: &HashMap<Id, Copies>| Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok();
+    // Read first: a change that comes in between makes a copy old, never wrongly new.
+    let generation = barrier.generations().of(Table::Entries);
+    let copy = kept(&cache.read().unwrap_or_else(PoisonError::into_inner));
+    if copy.as_ref().is_some_and(|copy| copy.seen.load(Ordering::Relaxed) == generation) {
+        return Ok(copy);
+    }
+    let key = Tree { mount, leaves: Table::Entries }.key(&*barrier.keyring()?, path);
+    let Some(row) = barrier.read(worker.reader(), Table::Entries, &key)? else { return Ok(None) };
+    let is_current = |copy: &Arc<Parsed<T>>| copy.key == key && copy.body.expose() == row.body.expose();
+    if let Some(copy) = copy.filter(is_current) {
+        copy.seen.fetch_max(generation, Ordering::Relaxed);
+        return Ok(Some(copy));
+    }
+    let (value, tables) = (decode(&row.body)?, worker.tables()?);
+    let mut all = cache.write().unwrap_or_else(PoisonError::into_inner);
+    if let Some(copy) = kept(&all).filter(is_current) {
+        return Ok(Some(copy));
+    }
+    if barrier.is_sealed() {
+        return Err(Refusal::Sealed); // the seal has cleared the cache, which must stay empty
+    }
+    if !all.contains_key(&mount) {
+        all.retain(|id, _| tables.mounts.iter().any(|mount| mount.id == *id));
+    }
+    let copies = all.entry(mount).or_default();
+    if copies.len() >= COPIES_MAX {
+        copies.retain(|path, _| !path.contains('/'));
+    }
+    let copy = Arc::new(Parsed { key, body: row.body, seen: AtomicU64::new(generation), value });
+    copies.insert(path.to_owned(), Arc::<Parsed<T>>::clone(&copy));
+    Ok(Some(copy))
+}
+
+/// Parses the body of an entry.
+///
+/// # Errors
+/// It is not what was written.
+pub fn decode<T: DeserializeOwned>(body: &SecretBytes) -> Result<T, Refusal> {
+    serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("row of a log-in method", error))
+}
+
+impl<T> Parsed<T> {
+    /// Checks, in the command that makes the token, that the row is still what the log-in was judged by.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`]: it was changed or deleted.
+    pub fn confirm(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        if draft.stands(Table::Entries, self.seen.load(Ordering::Relaxed)) {
+            return Ok(());
+        }
+        match draft.get(Table::Entries, &self.key)? {
+            Some(row) if row.body.expose() == self.body.expose() => Ok(()),
+            _ => {
+                Err(Refusal::Unavailable("the role or the configuration changed during this log-in; try again".into()))
+            }
+        }
+    }
+}
+
+impl<T> std::ops::Deref for Parsed<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Cache(…)")
+    }
+}

@@ -1,0 +1,280 @@
+//! What a user or a role says of the tokens that it gives: the `token_…` parameters, which all log-in methods share.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+use keyward_policy::sanitize_policies;
+use keyward_wire::cidr::Cidr;
+use keyward_wire::fields::{Field, Params};
+use keyward_wire::gotext;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::tables::mounts::Mount;
+use crate::error::Refusal;
+use crate::identity::token::Token;
+use crate::identity::token::ttl::Bounds;
+use crate::identity::token::ttl::SECOND;
+
+/// The parameters that every method declares for its users or roles.
+pub const FIELDS: [Field; 10] = [
+    Field::texts("token_bound_cidrs"),
+    Field::duration("token_explicit_max_ttl"),
+    Field::duration("token_max_ttl"),
+    Field::bool("token_no_default_policy"),
+    Field::int("token_num_uses"),
+    Field::duration("token_period"),
+    Field::texts("token_policies"),
+    Field::bool("token_strictly_bind_ip"),
+    Field::duration("token_ttl"),
+    Field::text("token_type"),
+];
+
+/// What every parameter of this kind begins with, but for the old names.
+const PREFIX: &str = "token_";
+
+/// Settings of tokens, as they stand in the rows of users and roles. Renewing a token looks at them again.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// Names of policies.
+    pub policies: Vec<String>,
+    /// Whether `default` is not among them.
+    pub no_default_policy: bool,
+    /// Seconds; 0 for the mount's.
+    pub ttl_s: i64,
+    /// Seconds that renewals reach to; 0 for the mount's.
+    pub max_ttl_s: i64,
+    /// Seconds that the token never outlives; 0 for none.
+    pub explicit_max_ttl_s: i64,
+    /// Seconds of each renewal; 0 for a token that is not periodic.
+    pub period_s: i64,
+    /// Requests that it is good for; 0 for any number.
+    pub uses: i64,
+    /// Addresses and networks from which it works; none for any.
+    pub bound_cidrs: Vec<String>,
+    /// Whether it works only from the address that logged in.
+    pub strictly_bind_ip: bool,
+    /// What kind of token it is.
+    pub kind: Kind,
+    /// The old names (`policies`, `ttl`) under which some of these were given last: a read shows them, too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub old_names: Vec<Cow<'static, str>>,
+}
+
+/// What kind of token a user or role wants.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// What the mount says.
+    #[default]
+    Default,
+    /// Stored, renewable, revocable.
+    Service,
+    /// Not stored: it carries what it may.
+    Batch,
+}
+
+impl Kind {
+    /// As parameters and answers have it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Service => "service",
+            Self::Batch => "batch",
+        }
+    }
+
+    /// What a log-in gives where the mount's `token_type` says this: `service` and `batch` count for all of its tokens,
+    /// `default-service` and `default-batch` for users and roles that say nothing.
+    pub fn on(self, mount_type: Option<&str>) -> Self {
+        match (mount_type, self) {
+            (Some("batch"), _) | (Some("default-batch"), Self::Default) => Self::Batch,
+            (Some("service"), _) | (_, Self::Default) => Self::Service,
+            (_, own) => own,
+        }
+    }
+}
+
+/// Reads one setting, under its own name or else the old one, and notes which it was.
+struct Reader<'a> {
+    params: &'a Params<'a>,
+    /// Old names that the method takes.
+    takes: &'static [&'static str],
+    noted: Vec<Cow<'static, str>>,
+}
+
+impl<'a> Reader<'a> {
+    /// The value of `name`, which begins with [`PREFIX`]; `None` where it was not given.
+    fn read<T, E: Into<Refusal>>(
+        &mut self,
+        name: &'static str,
+        get: impl Fn(&'a Params<'a>, &str) -> Result<Option<T>, E>,
+    ) -> Result<Option<T>, Refusal> {
+        let value = get(self.params, name).map_err(Into::into)?;
+        let plain = name.strip_prefix(PREFIX).unwrap_or(name);
+        let Some(old) = self.takes.iter().find(|old| **old == plain) else { return Ok(value) };
+        let by_old = get(self.params, old).map_err(Into::into)?;
+        if value.is_some() || by_old.is_some() {
+            self.noted.retain(|noted| noted != old);
+        }
+        if by_old.is_some() {
+            self.noted.push(Cow::Borrowed(old));
+        }
+        Ok(value.or(by_old))
+    }
+}
+
+impl Settings {
+    /// Takes over what is given, and leaves the rest. `old_names` are those that the method takes beside the new ones, without
+    /// `token_`; the new ones win. Gives warnings.
+    ///
+    /// # Errors
+    /// A parameter is not of its type, or they do not go together: nothing may be stored.
+    pub fn update(&mut self, params: &Params<'_>, old_names: &'static [&'static str]) -> Result<Vec<String>, Refusal> {
+        let mut warnings = Vec::new();
+        let mut given = Reader { params, takes: old_names, noted: std::mem::take(&mut self.old_names) };
+        if let Some(networks) = given.read("token_bound_cidrs", Params::strings)? {
+            self.bound_cidrs = read_networks(&networks)?;
+        }
+        set(&mut self.explicit_max_ttl_s, given.read("token_explicit_max_ttl", Params::duration)?);
+        set(&mut self.max_ttl_s, given.read("token_max_ttl", Params::duration)?);
+        set(&mut self.no_default_policy, given.read("token_no_default_policy", Params::bool)?);
+        set(&mut self.period_s, given.read("token_period", Params::duration)?);
+        if let Some(names) = given.read("token_policies", Params::strings)? {
+            self.policies = sanitize_policies(&names, false);
+        }
+        set(&mut self.strictly_bind_ip, given.read("token_strictly_bind_ip", Params::bool)?);
+        if params.get("token_type").is_some() {
+            self.kind = read_kind(params, &mut warnings)?;
+        }
+        set(&mut self.ttl_s, given.read("token_ttl", Params::duration)?);
+        set(&mut self.uses, given.read("token_num_uses", Params::int)?);
+        self.old_names = given.noted;
+        self.check()?;
+        Ok(warnings)
+    }
+
+    /// Takes over the policies that are given, under the new name or the old one, and nothing else.
+    ///
+    /// # Errors
+    /// They are no list of names.
+    pub fn update_policies(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
+        let noted = std::mem::take(&mut self.old_names);
+        let mut given = Reader { params, takes: &["policies"], noted };
+        let names = given.read("token_policies", Params::strings)?;
+        self.old_names = given.noted;
+        set(&mut self.policies, names.map(|names| sanitize_policies(&names, false)));
+        Ok(())
+    }
+
+    /// That the settings go together.
+    ///
+    /// # Errors
+    /// [`Refusal::Malformed`] with Vault's text.
+    pub fn check(&self) -> Result<(), Refusal> {
+        let is_batch = self.kind == Kind::Batch;
+        Err(Refusal::malformed(match self {
+            _ if self.strictly_bind_ip && !self.bound_cidrs.is_empty() => {
+                "'token_strictly_bind_ip' conflicts with 'token_bound_cidrs'; set only one"
+            }
+            _ if is_batch && self.period_s != 0 => {
+                "'token_type' cannot be 'batch' or 'default_batch' when set to generate periodic tokens"
+            }
+            _ if is_batch && self.uses != 0 => {
+                "'token_type' cannot be 'batch' or 'default_batch' when set to generate tokens with limited use count"
+            }
+            _ if self.max_ttl_s > 0 && self.ttl_s > self.max_ttl_s => {
+                "'token_ttl' cannot be greater than 'token_max_ttl'"
+            }
+            _ if self.uses < 0 => "'token_num_uses' cannot be negative",
+            _ => return Ok(()),
+        }))
+    }
+
+    /// What a read of the user or role shows of them.
+    pub fn shown(&self) -> Map<String, Value> {
+        let mut shown = Map::new();
+        let all = [
+            ("token_bound_cidrs", json!(self.bound_cidrs)),
+            ("token_explicit_max_ttl", json!(self.explicit_max_ttl_s)),
+            ("token_max_ttl", json!(self.max_ttl_s)),
+            ("token_no_default_policy", json!(self.no_default_policy)),
+            ("token_num_uses", json!(self.uses)),
+            ("token_period", json!(self.period_s)),
+            ("token_policies", json!(self.policies)),
+            ("token_strictly_bind_ip", json!(self.strictly_bind_ip)),
+            ("token_ttl", json!(self.ttl_s)),
+            ("token_type", json!(self.kind.name())),
+        ];
+        for (name, value) in all {
+            let plain = name.strip_prefix(PREFIX).unwrap_or(name);
+            let is_set = value != json!(0) && value != json!([]);
+            if is_set && self.old_names.iter().any(|old| old == plain) {
+                shown.insert(plain.to_owned(), value.clone());
+            }
+            shown.insert(name.to_owned(), value);
+        }
+        shown
+    }
+
+    /// These settings with the policies that `token` already has, for methods whose renewals outlast a change of policies.
+    pub fn with_policies_of(self, token: &Token) -> Self {
+        Self { policies: token.policies.clone(), no_default_policy: true, ..self }
+    }
+
+    /// What bounds the life of such a token of `mount`.
+    pub fn bounds(&self, mount: &Mount) -> Bounds {
+        let max_s = if self.max_ttl_s > 0 { self.max_ttl_s.min(mount.max_lease()) } else { mount.max_lease() };
+        Bounds {
+            default: mount.default_lease().saturating_mul(SECOND),
+            max: max_s.saturating_mul(SECOND),
+            explicit_max: self.explicit_max_ttl_s.saturating_mul(SECOND),
+            period: self.period_s.saturating_mul(SECOND),
+        }
+    }
+
+    /// The addresses and networks from which a token works that `source` gets.
+    pub fn networks(&self, source: IpAddr) -> Vec<String> {
+        if self.strictly_bind_ip { vec![source.to_canonical().to_string()] } else { self.bound_cidrs.clone() }
+    }
+
+    /// Whether a token would work from there.
+    pub fn permit(&self, source: IpAddr) -> bool {
+        let holds = |text: &String| Cidr::parse(text).is_ok_and(|bound| bound.contains(source));
+        self.bound_cidrs.is_empty() || self.bound_cidrs.iter().any(holds)
+    }
+}
+
+/// Addresses and networks in their one form.
+///
+/// # Errors
+/// [`Refusal::Malformed`] with Vault's text for the first that is none.
+pub fn read_networks(given: &[String]) -> Result<Vec<String>, Refusal> {
+    let read = |text: &String| Cidr::parse(text).map(|cidr| cidr.to_string()).map_err(Refusal::malformed);
+    given.iter().map(read).collect()
+}
+
+fn read_kind(params: &Params<'_>, warnings: &mut Vec<String>) -> Result<Kind, Refusal> {
+    // Anything but a string is refused by its text: a number has one.
+    let kind = params.string("token_type")?.ok_or(Refusal::malformed("invalid 'token_type' value null"))?;
+    let settled = match &*kind {
+        "" | "default" => return Ok(Kind::Default),
+        "service" => return Ok(Kind::Service),
+        "batch" => return Ok(Kind::Batch),
+        "default-service" => Kind::Service,
+        "default-batch" => Kind::Batch,
+        other => return Err(Refusal::malformed(format!("invalid 'token_type' value {}", gotext::quote(other)))),
+    };
+    warnings.push(format!("{kind} has no useful meaning; adjusting to {}", settled.name()));
+    Ok(settled)
+}
+
+fn set<T>(setting: &mut T, given: Option<T>) {
+    if let Some(given) = given {
+        *setting = given;
+    }
+}
+
+#[cfg(test)]
+mod tests;

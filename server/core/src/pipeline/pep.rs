@@ -1,0 +1,423 @@
+//! The policy enforcement point: the life of a request, on one page.
+//!
+//! Six steps, in this order, for every request of every face. Each step consumes the proof that the one before made;
+//! the proofs have private fields, so that no other file can make one or skip a step. What an endpoint demands is said in its
+//! own row of the table of endpoints ([`Endpoint`](crate::pipeline::endpoint::Endpoint)). Refusals take the same road: one place
+//! records them, one place renders them (`life`).
+//!
+//! ```
+//! // Others may name a permit,
+//! fn named(_: crate::pipeline::pep::Permit) {}
+//! ```
+//!
+//! ```compile_fail
+//! // and cannot see into one, nor make one.
+//! fn opened(permit: crate::pipeline::pep::Permit) {
+//!     let _ = permit.caller;
+//! }
+//! ```
+
+pub mod life;
+
+mod permit;
+
+mod told;
+
+mod uses;
+
+mod verdict;
+
+use std::cell::RefCell;
+use std::fmt;
+use std::future::ready;
+use std::sync::Arc;
+
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::secret_uri::is_alias;
+use keyward_policy::{KeysFilter, Operation};
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Params;
+
+pub(crate) use self::life::confirm;
+pub use self::life::{Elsewhere, enforce, led_term, refuse, refuse_mount, turn_away};
+pub use self::verdict::judge;
+use crate::audit::record::Facts;
+use crate::audit::recorder::Receipt;
+use crate::audit::references;
+use crate::authorization::secret::VersionSelector;
+use crate::error::{Problem, Refusal};
+use crate::identity::sender;
+use crate::identity::token::Session;
+use crate::pipeline::context::Context;
+use crate::pipeline::endpoint::{Act, Call, Guard};
+use crate::pipeline::grants::Presented;
+use crate::pipeline::grants::present::Owed;
+use crate::pipeline::grants::settle::settle;
+use crate::pipeline::route::Route;
+use crate::pipeline::{login, wrapping};
+use crate::request::evidence::Sender;
+use crate::request::{Reply, Request};
+use crate::runtime::worker::Worker;
+
+/// What a request is told that presents a grant where none is taken.
+const NO_GRANT: &str = "Keyward-Grant is taken where `/v1/secrets` reads a value, and nowhere else: nothing was done";
+
+/// Step 1's proof: who is calling.
+#[derive(Debug, Default)]
+pub struct Caller {
+    session: Option<Arc<Session>>,
+    /// The token's uses are limited, and this request is one.
+    counts: bool,
+    /// This request took the token's last use: the token ends with it.
+    last_use: bool,
+    /// What the sender proved beside the token.
+    sender: Sender,
+}
+
+/// Step 2's proof: what is called, in the one form that policy, audit and store all use.
+pub struct Target {
+    route: Route,
+    /// Of another face than Vault's: what the request means.
+    call: Option<Box<dyn Call>>,
+}
+
+/// Step 3's proof: it may be done.
+#[derive(Debug)]
+pub struct Permit {
+    caller: Caller,
+    target: Target,
+    /// Only because the same was done before: nothing may be done, the caller may be told so.
+    again: bool,
+    /// Only if it is this one of create and update, which the handler has to find out.
+    only: Option<Operation>,
+    /// The grant by which it may be done.
+    grant: Option<Box<Presented>>,
+    by_acl: bool,
+    sudo: bool,
+    pagination_limit: Option<u64>,
+    keys_filter: Option<Box<KeysFilter>>,
+}
+
+/// Step 5's result: an answer that nobody sees without a receipt.
+#[derive(Debug)]
+pub struct Undisclosed {
+    answer: Answer,
+    receipt: Option<Receipt>,
+}
+
+/// All steps. `None`: the request needs a task of its own, and nothing was done yet.
+async fn steps(
+    worker: &Worker,
+    request: &Request,
+    route: Route,
+    facts: &RefCell<Facts>,
+    footing: life::Footing,
+) -> Result<Option<Answer>, Refusal> {
+    let params = request.parameters()?;
+    let params = &params;
+    let caller = authenticate(worker, request, params, &route, facts)?;
+    if caller.counts && footing == life::Footing::Connection {
+        return Ok(None); // to take a use is a change
+    }
+    let caller = if caller.counts { Box::pin(uses::count(worker, caller, facts)).await? } else { caller };
+    let spent = caller.last_use.then(|| caller.session.clone()).flatten();
+    let permit = canonicalise(worker, request, params, route, facts)
+        .and_then(|target| decide(worker, request, params, caller, target, facts));
+    if footing == life::Footing::Connection && permit.as_ref().is_ok_and(Permit::owes) {
+        return Ok(None); // to take a use of a grant is one, too
+    }
+    let outcome = match &permit {
+        Ok(permit) => finish(worker, request, params, permit, facts).await,
+        Err(refusal) => Err(refusal.clone()),
+    };
+    if let Some(session) = spent {
+        // The answer stands: nobody can use the token any more, and what is left of it is a row.
+        if let Err(refusal) = Box::pin(uses::end_spent(worker, request, &session)).await {
+            tracing::warn!(request.id = %request.id, ?refusal, "a token stays in its row after its last use");
+        }
+    }
+    outcome.map(Some)
+}
+
+async fn finish(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    permit: &Permit,
+    facts: &RefCell<Facts>,
+) -> Result<Answer, Refusal> {
+    let effect = act(worker, request, params, permit, facts).await?;
+    confirm(worker, facts).await?;
+    let (receipt, answer) = record(worker, request, effect, facts, permit).await?;
+    Ok(respond(answer, receipt))
+}
+
+/// Step 1. A token is looked up by its keyed hash; an expired or spent one is none, and so is one that is bound to other
+/// addresses. Counts a use where uses are limited.
+fn authenticate(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    route: &Route,
+    facts: &RefCell<Facts>,
+) -> Result<Caller, Refusal> {
+    let (endpoint, nobody) = (route.endpoint, Caller::default());
+    if endpoint.guard.is_open(&worker.app.config.listen) {
+        route.describe(&mut facts.borrow_mut());
+        return Ok(nobody);
+    }
+    if worker.app.barrier.is_sealed() {
+        return Err(Refusal::Sealed);
+    }
+    if worker.app.cluster.is_recovering() {
+        return Err(Refusal::Unavailable(
+            "this node is finishing a recovery or a restore; try again in a moment".into(),
+        ));
+    }
+    let session = if matches!(endpoint.guard, Guard::Login) { None } else { session(worker, request, facts)? };
+    if request.is_for_namespace() {
+        return Err(Refusal::AbsentBecause("namespace not found".into()));
+    }
+    if matches!(request.operation, Operation::Update | Operation::Patch) && request.path.ends_with('/') {
+        return Err(Refusal::malformed("cannot write to a path ending in '/'"));
+    }
+    route.describe(&mut facts.borrow_mut());
+    if let Some(check) = endpoint.before_token {
+        check(worker, request, params)?;
+    }
+    let Some(session) = session else {
+        return if matches!(endpoint.guard, Guard::Own | Guard::Login) {
+            Ok(nobody)
+        } else {
+            Err(Refusal::Unauthenticated)
+        };
+    };
+    let sender = sender::prove(worker, request, facts)?;
+    let counts =
+        session.token.uses != 0 && !endpoint.spares_use.is_some_and(|spares| spares(request, params, &session.token));
+    Ok(Caller { session: Some(session), counts, sender, ..Caller::default() })
+}
+
+/// The session of a request's token, if that is valid from the request's address. Refuses the token of a disabled entity.
+fn session(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result<Option<Arc<Session>>, Refusal> {
+    let session = request.token().map(|token| worker.session(token)).transpose()?.flatten();
+    // The record says who called, whatever becomes of the rest.
+    facts.borrow_mut().token = session.as_ref().map(|session| Arc::clone(&session.name));
+    let session = session.filter(|session| session.token.admits(request.source));
+    if let Some(session) = &session
+        && worker.identity(session)?.is_some_and(|identity| !identity.open)
+    {
+        return Err(Refusal::Forbidden("permission denied".into()));
+    }
+    Ok(session)
+}
+
+/// Step 2. Text and the table of mounts only; whether the thing exists plays no part. (The native face also finds the
+/// path that an id stands for; an id that stands for none is refused like one that may not be used.)
+fn canonicalise(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    mut route: Route,
+    facts: &RefCell<Facts>,
+) -> Result<Target, Refusal> {
+    if route.endpoint.guard.is_open(&worker.app.config.listen) {
+        return Ok(Target { route, call: None });
+    }
+    if route.mounts_generation.is_none() {
+        worker.tables()?; // says why the mounts cannot be read
+    }
+    if let Act::Call(read) = route.endpoint.act {
+        let call = read(worker, request, params, &mut facts.borrow_mut())?;
+        route.mount = call.mount().cloned();
+        if let Some(wanted) = call.wanted() {
+            facts.borrow_mut().tell_wanted(&*worker.app.barrier.keyring()?, &wanted);
+        }
+        return Ok(Target { route, call: Some(call) });
+    }
+    if let (true, Some(mount), Ok(keys)) = (route.endpoint.told.secret, &route.mount, worker.app.barrier.keyring()) {
+        let path = route.captured(request);
+        if !path.is_empty() || request.operation.is_listing() {
+            let selects = request.operation == Operation::Read && mount.has_uris();
+            let selected = selects.then(|| selector(params)).flatten();
+            facts.borrow_mut().tell_secret(mount.references(&keys, path, selected.as_deref()));
+        }
+    }
+    Ok(Target { route, call: None })
+}
+
+/// Step 3. The token's policies; a path that needs `sudo` needs it in addition. No rule: no. About secrets others have a say, too,
+/// where there are any: see [`decision`](crate::authorization::decision).
+fn decide(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    caller: Caller,
+    target: Target,
+    facts: &RefCell<Facts>,
+) -> Result<Permit, Refusal> {
+    let route = &target.route;
+    let judged = matches!(route.endpoint.guard, Guard::Token | Guard::NothingIf(_))
+        && !route.endpoint.guard.is_open(&worker.app.config.listen);
+    if !judged {
+        return Ok(Permit::of(caller, target));
+    }
+    let Some(session) = &caller.session else { return Err(Refusal::Unauthenticated) };
+    if request.presents_grant {
+        let wanted = target.call.as_ref().and_then(|call| call.wanted());
+        let wanted = wanted.ok_or(Refusal::Malformed(NO_GRANT.into()))?;
+        let grant = worker.present(request, session, &caller.sender, &wanted)?;
+        return Ok(Permit { grant: Some(Box::new(grant)), ..Permit::of(caller, target) });
+    }
+    let rights = worker.rights(session)?;
+    let verdict::Said { verdict, again, only } = verdict::of(worker, request, params, &target, session, &rights)?;
+    let sender = caller.sender.proof();
+    let others = verdict::settle(&rights, &verdict, request, params, &target, sender, &mut facts.borrow_mut())?;
+    let only = only.filter(|_| !others);
+    let (sudo, pagination_limit) = (verdict.sudo, verdict.pagination_limit);
+    let keys_filter = verdict.keys_filter.cloned().map(Box::new);
+    Ok(Permit {
+        again,
+        only,
+        by_acl: verdict.allowed,
+        sudo,
+        pagination_limit,
+        keys_filter,
+        ..Permit::of(caller, target)
+    })
+}
+
+/// Step 5. Reads compute, writes commit with their intent. What comes out is not seen before step 4's receipt.
+async fn act(
+    worker: &Worker,
+    request: &Request,
+    params: &Params<'_>,
+    permit: &Permit,
+    facts: &RefCell<Facts>,
+) -> Result<Undisclosed, Refusal> {
+    if let Some(call) = &permit.target.call {
+        worker.count_call(request, call.path())?;
+    }
+    let context = Context::new(worker, request, params, permit, facts);
+    let route = &permit.target.route;
+    // Reads are answered on the spot. What may wait has a future of its own: it is large, and moved with every request
+    // if it is part of this one.
+    let acted = match route.endpoint.act {
+        _ if route.wrong_verb => Err(route.endpoint.guard.wrong_verb()),
+        Act::Now(answer) if !route.changes => {
+            context.serving().and_then(|()| answer(&context, route.captured(request)))
+        }
+        _ => match context.refuse_again() {
+            Ok(()) if permit.again => Err(Refusal::Denied), // it was forgotten meanwhile
+            Ok(()) => match context.serving() {
+                Ok(()) if permit.grant.is_some() => Box::pin(answer_by_grant(&context, permit)).await,
+                Ok(()) => answer(&context, permit).await,
+                Err(refusal) => Err(refusal),
+            },
+            Err(refusal) => Err(refusal),
+        },
+    };
+    let answer = match acted {
+        Err(Refusal::Repeated(_)) if permit.grant.is_some() => {
+            return Err(Refusal::Problem(Problem::USE_ALREADY_CONSUMED));
+        }
+        Err(Refusal::Repeated(done)) => context.answer_again(done)?,
+        acted => acted?,
+    };
+    let answer = match request.wrap_ttl {
+        Some(_) => Box::pin(wrapping::wrap_if_asked(&context, answer)).await?,
+        None => answer,
+    };
+    Ok(Undisclosed { answer, receipt: context.into_receipt() })
+}
+
+/// What the endpoint answers, if it may wait or change something. Each handler's future has a size of its own, and is boxed by
+/// itself: a write does not pay for the largest.
+fn answer<'a>(context: &'a Context<'a>, permit: &'a Permit) -> Reply<'a> {
+    let captured = permit.target.route.captured(context.request);
+    match (permit.target.route.endpoint.act, &permit.target.call) {
+        (Act::Now(answer), _) => Box::pin(ready(answer(context, captured))),
+        (Act::Later(answer), _) => answer(context, captured),
+        (Act::Login(find_out), _) => Box::pin(login::run(context, find_out(context, captured))),
+        (Act::Call(_), Some(call)) => call.act(context),
+        (Act::Call(_), None) => Box::pin(ready(Err(Refusal::internal("a call that was not read")))),
+    }
+}
+
+/// The same by a grant: what it owes is in the log first.
+async fn answer_by_grant(context: &Context<'_>, permit: &Permit) -> Result<Answer, Refusal> {
+    let (Some(grant), Some(call)) = (&permit.grant, &permit.target.call) else { return Err(Refusal::Denied) };
+    let wanted = call.wanted().ok_or(Refusal::Denied)?;
+    if matches!(grant.owed, Owed::Use(..)) {
+        call.look(context).await?;
+    }
+    context.hold_grant(settle(context, grant, &wanted).await?);
+    let told = context.facts().borrow().version;
+    let answer = call.act(context).await?;
+    if context.facts().borrow().version != told {
+        context.record_anew(); // another version became the current one meanwhile
+    }
+    Ok(answer)
+}
+
+/// Step 4. For what changed nothing, and for what is about to be disclosed: the record is durable before the answer.
+async fn record(
+    worker: &Worker,
+    request: &Request,
+    effect: Undisclosed,
+    facts: &RefCell<Facts>,
+    permit: &Permit,
+) -> Result<(Receipt, Answer), Refusal> {
+    let Undisclosed { answer, receipt } = effect;
+    if let Some(receipt) = receipt {
+        return Ok((receipt, answer));
+    }
+    // Status that is asked all the time and says nothing of any secret: the listed exception from the audit.
+    if permit.target.route.endpoint.guard.is_open(&worker.app.config.listen) && request.operation == Operation::Read {
+        return Ok((Receipt::of_open_status(), answer));
+    }
+    let recorded = worker.record(&facts.borrow(), EventOutcome::Success, None);
+    let repeated = facts.borrow().kind == EventKind::RequestRepeated;
+    // It was done before, whatever becomes of this record.
+    let receipt = recorded.await.map_err(|refusal| if repeated { Refusal::OutcomeUnknown } else { refusal })?;
+    Ok((receipt, answer))
+}
+
+/// Step 6. Only with the receipt in hand.
+fn respond(answer: Answer, _: Receipt) -> Answer {
+    answer
+}
+
+impl fmt::Debug for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Target").field("endpoint", &self.route.endpoint).finish_non_exhaustive()
+    }
+}
+
+/// Which version the parameters of a read name: the end of the URI that means the same.
+fn selector(params: &Params<'_>) -> Option<String> {
+    match VersionSelector::from_params(params).ok()? {
+        VersionSelector::Number(number) => Some(format!("?version={number}")),
+        VersionSelector::Alias(name) if is_alias(&name) && name != "current" => Some(format!("?alias={name}")),
+        VersionSelector::Alias(_) | VersionSelector::Current => None,
+    }
+}
+
+/// For paths without a guard of their own: a token with update and sudo on the path.
+///
+/// # Errors
+/// No such token; sealed meanwhile.
+pub fn demand_operator(context: &Context<'_>) -> Result<(), Refusal> {
+    let worker = context.worker;
+    let session = match context.request.token() {
+        Some(token) => worker.session(token)?.ok_or(Refusal::Unauthenticated)?,
+        None => return Err(Refusal::Unauthenticated),
+    };
+    context.note(|facts| facts.token = Some(std::sync::Arc::clone(&session.name)));
+    if !session.token.admits(context.request.source) {
+        return Err(Refusal::Unauthenticated);
+    }
+    let rights = worker.rights(&session)?;
+    let verdict = judge(&rights, context.request, context.params, Operation::Update);
+    if verdict.allowed && verdict.sudo { Ok(()) } else { Err(Refusal::Denied) }
+}

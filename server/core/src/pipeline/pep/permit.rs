@@ -1,0 +1,91 @@
+//! What a permit tells a handler.
+
+use std::sync::Arc;
+
+use keyward_policy::{KeysFilter, Operation};
+
+use super::{Caller, Permit, Target};
+use crate::identity::token::Session;
+use crate::pipeline::endpoint::Call;
+use crate::pipeline::grants::present::Owed;
+use crate::pipeline::route::Route;
+use crate::request::evidence::Sender;
+use crate::tables::mounts::Mount;
+
+impl Permit {
+    /// With no more than that it may be done.
+    pub(super) fn of(caller: Caller, target: Target) -> Self {
+        Self {
+            caller,
+            target,
+            again: false,
+            only: None,
+            grant: None,
+            by_acl: false,
+            sudo: false,
+            pagination_limit: None,
+            keys_filter: None,
+        }
+    }
+
+    /// Whether something is to be written before it may be done.
+    pub(super) fn owes(&self) -> bool {
+        self.grant.as_ref().is_some_and(|grant| grant.owed != Owed::Nothing)
+    }
+
+    /// Whether doing it may change something.
+    pub fn changes(&self) -> bool {
+        self.target.route.changes || self.owes()
+    }
+
+    /// What the sender proved beside its token.
+    pub fn sender(&self) -> &Sender {
+        &self.caller.sender
+    }
+
+    /// The token that called, where one was needed.
+    pub fn session(&self) -> Option<&Arc<Session>> {
+        self.caller.session.as_ref()
+    }
+
+    /// The mount that answers.
+    pub fn mount(&self) -> Option<&Arc<Mount>> {
+        self.target.route.mount.as_ref()
+    }
+
+    /// The way to the endpoint that answers.
+    pub fn route(&self) -> &Route {
+        &self.target.route
+    }
+
+    /// The call, if the request came by another API than Vault's.
+    pub fn call(&self) -> Option<&dyn Call> {
+        self.target.call.as_deref()
+    }
+
+    /// Whether an ACL policy allows the request, and not only a rule or a grant.
+    pub fn is_by_acl(&self) -> bool {
+        self.by_acl
+    }
+
+    /// The one of create and update that a write must be to be permitted; `None` if both are. The secret store checks it when it
+    /// writes.
+    pub fn only(&self) -> Option<Operation> {
+        self.only
+    }
+
+    /// Whether the policy grants `sudo` on the path.
+    pub fn sudo(&self) -> bool {
+        self.sudo
+    }
+
+    /// For a listing: the page length that the policy sets.
+    pub fn pagination_limit(&self) -> Option<u64> {
+        self.pagination_limit
+    }
+
+    /// For a listing: the filter that its keys must pass.
+    pub fn keys_filter(&self) -> Option<&KeysFilter> {
+        self.keys_filter.as_deref()
+    }
+}

@@ -1,0 +1,50 @@
+//! Tokens with a limited number of uses.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use keyward_model::event::EventKind;
+
+use super::Caller;
+use crate::audit::record::Facts;
+use crate::error::Refusal;
+use crate::identity::token;
+use crate::identity::token::Session;
+use crate::request::Request;
+use crate::runtime::worker::Worker;
+
+/// Takes one use of a token, in the log, before anything is done with it.
+pub(super) async fn count(worker: &Worker, caller: Caller, facts: &RefCell<Facts>) -> Result<Caller, Refusal> {
+    let Some(key) = caller.session.as_ref().map(|session| session.key) else { return Err(Refusal::Unauthenticated) };
+    facts.borrow_mut().progress.use_taken = true;
+    let mut intent = facts.borrow().clone();
+    intent.set(EventKind::TokenRead, "", "token");
+    let taken = worker
+        .write(&RefCell::new(intent), |draft| {
+            let Some((mut token, parent)) = token::get(draft, &key)? else { return Err(Refusal::Unauthenticated) };
+            if token.uses < 0 {
+                return Err(Refusal::Unauthenticated); // another request took the last use
+            }
+            // The last use leaves a mark that no second request passes; the token goes when this request is done.
+            token.uses = if token.uses == 1 { -1 } else { token.uses - 1 };
+            token::put(draft, &key, &token, &parent)?;
+            Ok((token, parent))
+        })
+        .await;
+    if matches!(taken, Err(Refusal::NotLeader)) {
+        facts.borrow_mut().progress.use_taken = false;
+    }
+    let ((token, parent), _) = taken?;
+    let last_use = token.uses < 0;
+    let session = Some(Arc::new(Session::new(key, token, parent)));
+    Ok(Caller { session, counts: false, last_use, ..caller })
+}
+
+/// Revokes a token whose last use this was.
+pub(super) async fn end_spent(worker: &Worker, request: &Request, session: &Arc<Session>) -> Result<(), Refusal> {
+    let mut intent = Facts::new(request.id, worker.app.barrier.now(), Some(request.source), "system");
+    intent.set(EventKind::TokenRevoked, "", "token");
+    intent.token = Some(Arc::clone(&session.name));
+    let key = session.key;
+    worker.write(&RefCell::new(intent), |draft| token::revoke_tree(draft, &key)).await.map(|_| ())
+}

@@ -1,0 +1,65 @@
+//! The interface to external stores and files. Only the [secret store](keyward_secrets::store) calls it.
+
+pub mod elsewhere;
+pub mod outgoing;
+
+use std::future::ready;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use keyward_providers::Fault;
+use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
+
+pub use self::elsewhere::{Elsewhere, Settled};
+use crate::error::{Problem, Refusal};
+use crate::request::Reply;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Mount;
+
+/// The external store of a mount. It checks no policy and writes no audit record.
+pub trait Provider {
+    /// The value of a version.
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value>;
+
+    /// The metadata of a secret.
+    fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata>;
+
+    /// The sorted names in a folder; those of folders end with a slash. [`Fault::Absent`] if there are none.
+    fn list<'a>(&'a self, worker: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>>;
+
+    /// Refuses if the store takes no changes at all.
+    ///
+    /// # Errors
+    /// [`Fault::Unsupported`]
+    fn check_writable(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    /// Changes a secret.
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, Changed>;
+
+    /// Whether a secret exists: `create` against `update`.
+    #[expect(clippy::disallowed_methods, reason = "a provider calls itself")]
+    fn exists<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, bool> {
+        Box::pin(async {
+            match self.metadata(worker, path).await {
+                Ok(_) => Ok(true),
+                Err(Refusal::Store(fault)) if *fault == Fault::Absent => Ok(false),
+                Err(refusal) => Err(refusal),
+            }
+        })
+    }
+
+    /// The configuration of the store's mount: the text of a JSON object.
+    fn config<'a>(&'a self, _: &'a Worker) -> Reply<'a, Box<str>> {
+        Box::pin(ready(Err(Fault::Unsupported("it shows no settings").into())))
+    }
+
+    /// Changes it by the members of a JSON object.
+    fn configure<'a>(&'a self, _: &'a Worker, _: &'a str) -> Reply<'a, Changed> {
+        Box::pin(ready(Err(Fault::Unsupported("its settings are changed where it stands").into())))
+    }
+}
+
+/// The provider of a mount: part of the declaration of its engine.
+pub type ProviderOf = fn(&Worker, &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal>;

@@ -1,0 +1,191 @@
+//! The authorization for the request that the enforcement point permitted. The operation is read from the request, so a handler
+//! cannot supply another version or payload.
+
+use std::borrow::Cow;
+
+use keyward_cedar::Action;
+use keyward_kv::{Expected, MetadataChange, Verb, cas_parameter, to_stored};
+use keyward_model::SecretBytes;
+use keyward_policy::Operation;
+use keyward_wire::fields::{Input, Params};
+use keyward_wire::json::{Kind, Raw};
+
+use crate::authorization::rights::Rights;
+use crate::authorization::secret::{
+    Authorization, Authorizer, Change, Lifecycle, List, Read, ReadMetadata, Reason, SecretOperation, Terms,
+    VersionSelector,
+};
+use crate::error::Refusal;
+use crate::pipeline::context::Context;
+use crate::pipeline::endpoint::Guard;
+
+/// An operation that a request can ask for.
+pub trait Requested: SecretOperation + Sized {
+    /// Reads it from the request.
+    ///
+    /// # Errors
+    /// The request is malformed.
+    fn from_request(context: &Context<'_>) -> Result<Self, Refusal>;
+}
+
+impl<'a> Context<'a> {
+    /// What the caller may do, for this request.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn rights(&self) -> Result<Rights<'_>, Refusal> {
+        Ok(self.worker.rights(self.session()?)?.for_request(self.request, self.permit.sender().proof()))
+    }
+
+    /// Decides about further secrets for the caller of this request.
+    ///
+    /// # Errors
+    /// The request has no token.
+    pub fn authorizer(&self) -> Result<Authorizer<'a>, Refusal> {
+        let session = self.permit.session().ok_or(Refusal::Unauthenticated)?;
+        Ok(Authorizer::new(self.worker, session, self.request, self.permit.sender().proof(), self.facts()))
+    }
+
+    /// The authorization for this request, with the request's audit record.
+    ///
+    /// # Errors
+    /// The request is malformed; a policy refuses a route that it implies; the endpoint was permitted for another action.
+    pub fn authorization<O: Requested>(&self) -> Result<Authorization<'a, O>, Refusal> {
+        let (permit, route, call) = (self.permit, self.permit.route(), self.permit.call());
+        let operation = O::from_request(self)?;
+        if self.permitted_action() != Some(operation.action()) {
+            return Err(Refusal::internal("a handler asks for another action than its endpoint was permitted"));
+        }
+        let mount = permit.mount().ok_or_else(|| Refusal::NoRoute(self.request.path.clone()))?;
+        let (path, secret_id) = match call {
+            Some(call) => call.secret(),
+            None if route.endpoint.told.secret => (route.captured(self.request), None),
+            None => (self.request.path.get(route.rest..).unwrap_or_default(), None),
+        };
+        let authorizer = self.authorizer()?;
+        if call.is_some() && operation.implied_route().is_some() {
+            authorizer.check_implied(mount, path, &operation)?;
+        }
+        let (verb, acl_path) =
+            call.map_or((self.request.operation, &*self.request.path), |call| (call.operation(), call.path()));
+        let extension = if verb.is_listing() { authorizer.rights()?.extension(verb, acl_path) } else { None };
+        let detailed = extension.map(|extension| extension.is_named && permit.is_by_acl());
+        let terms = Terms {
+            by_rule: None,
+            by_acl: permit.is_by_acl(),
+            only: permit.only(),
+            keys_filter: permit.keys_filter().map(|filter| Box::new((filter.clone(), acl_path.to_owned()))),
+            detailed,
+            needs_read: false,
+            pagination_limit: permit.pagination_limit(),
+            mounts_generation: route.mounts_generation,
+        };
+        #[expect(clippy::disallowed_methods, reason = "the enforcement point issued the permit for this request")]
+        Ok(authorizer.permitted(mount, (path, secret_id), operation, terms))
+    }
+
+    /// The action that policies and rules decided about. Endpoints that judge the token themselves have none.
+    fn permitted_action(&self) -> Option<Action> {
+        let endpoint = self.permit.route().endpoint;
+        match self.permit.call() {
+            _ if !matches!(endpoint.guard, Guard::Token) => None,
+            Some(call) => Some(call.action()),
+            None if endpoint.told.engine == "cubbyhole" => Action::named(endpoint.told.action),
+            None => endpoint.told.secret_action(),
+        }
+    }
+}
+
+impl Requested for Read {
+    fn from_request(context: &Context<'_>) -> Result<Self, Refusal> {
+        if let Some(call) = context.permit.call() {
+            return call.read().ok_or_else(|| Refusal::internal("the call reads no value"));
+        }
+        let version =
+            if is_kv2(context) { VersionSelector::from_params(context.params)? } else { VersionSelector::Current };
+        Ok(Self::new(version, Reason::Disclose))
+    }
+}
+
+impl Requested for ReadMetadata {
+    fn from_request(_: &Context<'_>) -> Result<Self, Refusal> {
+        Ok(Self)
+    }
+}
+
+impl Requested for List {
+    fn from_request(context: &Context<'_>) -> Result<Self, Refusal> {
+        Ok(if context.request.operation == Operation::Scan { Self::Recursive } else { Self::Folder })
+    }
+}
+
+impl Requested for Change {
+    fn from_request(context: &Context<'_>) -> Result<Self, Refusal> {
+        let (params, verb) = (context.params, context.request.operation);
+        if let Some(call) = context.permit.call() {
+            return call.change(params).ok_or_else(|| Refusal::internal("the call changes nothing"));
+        }
+        let body = || context.body_text().unwrap_or_else(|| "{}".to_owned());
+        Ok(match (context.permit.route().endpoint.told.action, verb) {
+            ("delete", Operation::Delete) => Self::DeleteCurrent,
+            ("write", _) if !is_kv2(context) => {
+                let body = context.body_text().ok_or_else(|| Refusal::malformed("missing data fields"))?;
+                Self::write(to_stored(body.as_bytes()), None)
+            }
+            ("write", _) => {
+                let data = params.map("data")?.ok_or_else(|| Refusal::malformed("no data provided"))?;
+                if verb == Operation::Patch {
+                    Self::Patch { data: SecretBytes::new(data.as_bytes().to_vec()), cas: cas(params) }
+                } else {
+                    Self::write(to_stored(data.as_bytes()), cas(params)?)
+                }
+            }
+            ("destroy", Operation::Delete) => Self::Remove,
+            ("delete", _) => Self::DeleteVersions(versions(params, "No version number provided")?),
+            ("undelete", _) => Self::Undelete(versions(params, "No version number provided")?),
+            ("destroy", _) => Self::Destroy(versions(params, "no version number provided")?),
+            ("write_metadata", _) => {
+                let verb = if verb == Operation::Patch { Verb::Patch } else { Verb::Write };
+                if context.mount()?.is_local() {
+                    Self::UpdateMetadata(Box::new(MetadataChange::from_params(params, verb)?), verb)
+                } else {
+                    Self::ForwardMetadata(body(), verb)
+                }
+            }
+            ("promote", _) => Self::Lifecycle(set_alias(params)?),
+            ("administer", _) => Self::ForwardConfig(body()),
+            _ => return Err(Refusal::internal("the endpoint changes no secret")),
+        })
+    }
+}
+
+fn is_kv2(context: &Context<'_>) -> bool {
+    context.permit.route().endpoint.told.engine == "kv2"
+}
+
+fn cas(params: &Params<'_>) -> Result<Option<i64>, Refusal> {
+    let options = params.map("options")?;
+    Ok(options.map(|options| cas_parameter(Raw::trusted(&options))).transpose()?.flatten())
+}
+
+/// Vault's texts for a missing list differ in case between routes.
+fn versions(params: &Params<'_>, missing: &'static str) -> Result<Vec<i64>, Refusal> {
+    params.ints("versions")?.filter(|numbers| !numbers.is_empty()).ok_or_else(|| Refusal::malformed(missing))
+}
+
+fn set_alias(params: &Params<'_>) -> Result<Lifecycle, Refusal> {
+    let name = params.string("alias")?.filter(|name| !name.is_empty());
+    let name = name.ok_or_else(|| Refusal::malformed("`alias` must name the alias to move"))?.into_owned();
+    let version = params.int("version")?.and_then(|number| u64::try_from(number).ok()).filter(|number| *number > 0);
+    let version = version.ok_or_else(|| Refusal::malformed("`version` must be the number of a version"))?;
+    let expected = match params.get("expected_previous_version") {
+        None => {
+            return Err(Refusal::malformed(
+                "`expected_previous_version` must be given: the version the alias points to now, or null if it does not exist",
+            ));
+        }
+        Some(Input::Json(raw)) if raw.kind() == Kind::Null => None,
+        Some(_) => params.int("expected_previous_version")?.and_then(|number| u64::try_from(number).ok()),
+    };
+    Ok(Lifecycle::SetAlias { name, version, expected: Expected { version: expected, revision: None }, demote: None })
+}

@@ -1,0 +1,187 @@
+//! Response wrapping: an answer is kept sealed, and a token that opens it once goes out in its place.
+
+use keyward_model::event::EventKind;
+use keyward_model::{Secret, Table, Timestamp};
+use keyward_state::{Columns, Draft};
+use keyward_wire::answer::{Answer, Envelope, Form};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::pipeline::context::Context;
+use crate::pipeline::endpoint::Guard;
+use crate::error::Refusal;
+use crate::identity::token;
+use crate::identity::token::Token;
+use crate::identity::token::TokenKind;
+
+/// A wrapped answer, as kept in its row under the key of its token.
+#[derive(Serialize, Deserialize)]
+pub struct Wrapped {
+    /// Status of the answer.
+    pub status: u16,
+    /// Path that was asked.
+    pub path: String,
+    /// When it was wrapped.
+    pub created: Timestamp,
+    /// Whole seconds that it is kept.
+    pub ttl_s: i64,
+    /// The same in nanoseconds.
+    pub ttl_nanos: i64,
+    /// Accessor of a token or secret id in the answer.
+    pub accessor_inside: Option<String>,
+    /// The answer.
+    pub body: String,
+}
+
+/// Wraps an answer if the request asks for it and the answer can be: errors, 204 and bare answers cannot.
+///
+/// # Errors
+/// The wrapping cannot be written.
+pub async fn wrap_if_asked(context: &Context<'_>, mut answer: Answer) -> Result<Answer, Refusal> {
+    let Some(nanos) = asked(context) else { return Ok(answer) };
+    let Form::Envelope(envelope) = &mut answer.form else { return Ok(answer) };
+    let guard = context.permit.route().endpoint.guard;
+    if (context.permit.session().is_none() && !matches!(guard, Guard::Login)) || envelope.wrap_info.is_some() {
+        return Ok(answer);
+    }
+    envelope.injected = false;
+    let inside = envelope.accessor.take();
+    let body =
+        String::from_utf8(answer.body(context.request.id)).map_err(|_| Refusal::internal("an answer is not UTF-8"))?;
+    let body = body.trim_end_matches('\n').to_owned();
+    let path = context.request.path.clone();
+    // The action stays: the record of a wrapped read is the only one of that read.
+    context.note(|facts| (facts.kind, facts.engine) = (EventKind::WrapIssued, Some("wrapping")));
+    issue(context, Sealing { status: answer.status, body, path, nanos, inside }, None).await
+}
+
+/// The time in nanoseconds for which the request wants its answer wrapped.
+pub fn asked(context: &Context<'_>) -> Option<i64> {
+    context.request.wrap_ttl.map(|ttl| i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX))
+}
+
+/// What is to be wrapped.
+pub struct Sealing {
+    /// Status of the answer.
+    pub status: u16,
+    /// The answer.
+    pub body: String,
+    /// Path that was asked.
+    pub path: String,
+    /// Nanoseconds that it is kept.
+    pub nanos: i64,
+    /// Accessor of a token or secret id in the answer.
+    pub inside: Option<String>,
+}
+
+/// Issues a wrapping token; `spent` is one that goes in the same command.
+///
+/// # Errors
+/// `spent` has nothing any more, or the wrapping cannot be written.
+pub async fn issue(context: &Context<'_>, sealing: Sealing, spent: Option<[u8; 32]>) -> Result<Answer, Refusal> {
+    let entropy = context.worker.app.barrier.entropy();
+    let text = token::fresh(entropy);
+    let ttl_s = sealing.nanos / 1_000_000_000;
+    let (accessor, created) = context
+        .write(|draft| {
+            if let Some(spent) = &spent {
+                if draft.get(Table::Wrapped, spent)?.is_none() {
+                    return Err(not_valid());
+                }
+                token::revoke_one(draft, spent)?;
+            }
+            let now = draft.now();
+            let expires = Timestamp(now.0.saturating_add(sealing.nanos));
+            let policies = vec!["response-wrapping".into()];
+            let token = Token {
+                display_name: String::new(),
+                issued: Some(now),
+                creation_ttl_s: ttl_s,
+                ttl_s,
+                expires: Some(expires),
+                explicit_max_ttl_s: ttl_s,
+                uses: 1,
+                uses_made: 1,
+                ..Token::new(TokenKind::Wrapping, &sealing.path, policies, now, draft.entropy())
+            };
+            let key = token::key_of(draft.keyring(), text.expose());
+            token::put(draft, &key, &token, b"")?;
+            let wrapped = Wrapped {
+                status: sealing.status,
+                path: sealing.path.clone(),
+                created: now,
+                ttl_s,
+                ttl_nanos: sealing.nanos,
+                accessor_inside: sealing.inside.clone(),
+                body: sealing.body.clone(),
+            };
+            let body = Secret::new(serde_json::to_vec(&wrapped).map_err(|e| Refusal::internal(e.to_string()))?);
+            draft.put(Table::Wrapped, &key, Columns { due: Some(expires.0), ..Columns::default() }, body.expose())?;
+            Ok((token.accessor, now))
+        })
+        .await?;
+    let mut info = json!({
+        "token": text.expose(),
+        "accessor": accessor,
+        "ttl": ttl_s,
+        "creation_time": created.rfc3339(),
+        "creation_path": sealing.path,
+    });
+    if let Some(inside) = &sealing.inside {
+        info["wrapped_accessor"] = json!(inside);
+    }
+    Ok(Answer::new(200, Form::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() })))
+}
+
+/// What a caller learns whose token wraps nothing.
+pub fn not_valid() -> Refusal {
+    Refusal::malformed("wrapping token is not valid or does not exist")
+}
+
+/// Reads a wrapped answer's row.
+///
+/// # Errors
+/// [`Refusal::Internal`] if the body is none.
+pub fn decode(body: &[u8]) -> Result<Wrapped, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::damaged("wrapped row", error))
+}
+
+/// Whether the caller presents a wrapping token.
+pub fn is_wrapping(context: &Context<'_>) -> bool {
+    context.permit.session().is_some_and(|session| session.token.kind == TokenKind::Wrapping)
+}
+
+/// `GET cubbyhole/response` with the wrapping token: the content as a text, for old clients. The PEP has taken the
+/// token's one use and ends it afterwards.
+///
+/// # Errors
+/// There is no content.
+pub async fn old_way(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.note(|facts| facts.set(EventKind::WrapConsumed, "", "wrapping"));
+    let key = context.session()?.key;
+    let wrapped = context
+        .write(|draft: &mut Draft<'_>| {
+            let opened = draft.get(Table::Wrapped, &key)?.ok_or(Refusal::Absent)?;
+            draft.remove(Table::Wrapped, &key)?;
+            decode(opened.body.expose())
+        })
+        .await?;
+    let mut answer = Answer::data(&json!({ "response": wrapped.body }));
+    answer.warn(
+        "Reading from 'cubbyhole/response' is deprecated. Please use sys/wrapping/unwrap to unwrap responses, as it provides additional security checks and other benefits."
+            .into(),
+    );
+    Ok(answer)
+}
+
+impl std::fmt::Debug for Wrapped {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Wrapped").field("status", &self.status).finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Sealing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sealing").field("status", &self.status).finish_non_exhaustive()
+    }
+}

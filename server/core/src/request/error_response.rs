@@ -1,0 +1,128 @@
+//! Refusals as answers: in the words of Vault, or as a problem document (RFC 9457) on the native face.
+
+use http::{HeaderName, HeaderValue, header};
+use keyward_dpop::ALGORITHMS;
+use keyward_model::Id;
+use keyward_wire::answer::{Answer, Form};
+use serde_json::json;
+
+use crate::error::Detail;
+use crate::error::ItemFault;
+use crate::error::Parts;
+use crate::error::Problem;
+use crate::error::Refusal;
+use crate::error::UNKNOWN;
+use crate::request::Face;
+use crate::request::Request;
+
+/// Seconds after which a refused request may be sent again, where the refusal does not say.
+const RETRY_AFTER_S: u64 = 1;
+
+/// A refusal in the form of the face that the request came through.
+pub fn render(request: &Request, refusal: &Refusal) -> Answer {
+    if request.face != Face::Compatible {
+        return problem(request.id, request.token().is_some(), refusal);
+    }
+    plain(&if request.token().is_some() { refusal.parts_with_token() } else { refusal.parts() })
+}
+
+/// A refusal of Vault's face.
+pub fn plain(parts: &Parts) -> Answer {
+    let answer = match &parts.body {
+        Some(body) => Answer::bare(parts.status, body),
+        None => Answer::empty(parts.status),
+    };
+    // Only who proves to hold a key is refused with a 401 on this face.
+    Answer { retry_after_s: parts.retry_after, headers: challenges(parts.status, parts.code, true), ..answer }
+}
+
+/// The document for a refusal: constants, the request's id, and nothing of what was sent or stored. `presented` says
+/// whether the request brought a token.
+pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
+    let problem = match refusal {
+        Refusal::Unauthenticated if !presented => Problem::UNAUTHENTICATED,
+        other => other.problem(),
+    };
+    let mut body = json!({
+        "type": format!("urn:keyward:error:{}", problem.code),
+        "title": problem.title,
+        "status": problem.status,
+        "code": problem.code,
+        "request_id": request.to_uuid(),
+        "retryable": problem.retryable,
+    });
+    match refusal {
+        Refusal::Explained(_, Detail::Text(text)) => body["detail"] = json!(text),
+        Refusal::Store(fault) => body["detail"] = json!(fault.to_string()),
+        Refusal::Explained(_, Detail::Actual(actual)) => body["actual"] = json!(actual),
+        Refusal::Items(_, items) => {
+            let error = |ItemFault { index, problem, text }: &ItemFault| {
+                let mut error = json!({ "index": index, "code": problem.code, "status": problem.status });
+                if let Some(text) = text {
+                    error["detail"] = json!(text);
+                }
+                error
+            };
+            body["errors"] = items.iter().map(error).collect();
+        }
+        // Constants of the server; among them that it is not known whether a write was done.
+        Refusal::Unavailable(text) => body["detail"] = json!(text),
+        Refusal::OutcomeUnknown => body["detail"] = json!(UNKNOWN),
+        _ => {}
+    }
+    let retry_after_s = match refusal {
+        Refusal::TooMany(seconds) => Some(*seconds),
+        _ => matches!(problem.status, 429 | 503).then_some(RETRY_AFTER_S),
+    };
+    if let Some(seconds) = retry_after_s {
+        body["retry_after_ms"] = json!(seconds.saturating_mul(1000));
+    }
+    let mut text = body.to_string().into_bytes();
+    text.push(b'\n');
+    let headers = challenges(problem.status, problem.code, presented);
+    Answer { retry_after_s, headers, ..Answer::new(problem.status, Form::Problem(text)) }
+}
+
+/// What somebody who was refused for want of authentication can try, in a field for each scheme (RFC 9110, section 11.6.1).
+fn challenges(status: u16, code: &str, presented: bool) -> Vec<(HeaderName, HeaderValue)> {
+    if status != 401 {
+        return Vec::new();
+    }
+    let bearer = if presented { "Bearer error=\"invalid_token\"" } else { "Bearer" };
+    let (bearer, error) = match code {
+        "INVALID_DPOP_PROOF" => (None, "error=\"invalid_dpop_proof\", "),
+        "USE_DPOP_NONCE" => (None, "error=\"use_dpop_nonce\", "),
+        "BINDING_REQUIRED" | "BINDING_DRIFT" => (None, ""),
+        _ => (Some(HeaderValue::from_static(bearer)), ""),
+    };
+    let proof = HeaderValue::try_from(format!("DPoP {error}algs=\"{ALGORITHMS}\"")).ok();
+    bearer.into_iter().chain(proof).map(|value| (header::WWW_AUTHENTICATE, value)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_401_says_what_to_authenticate_with() {
+        const ALGS: &str = "algs=\"ES256 ES384 Ed25519 EdDSA PS256\"";
+        for (problem, presented, schemes) in [
+            (Problem::UNAUTHENTICATED, false, vec!["Bearer".to_owned(), format!("DPoP {ALGS}")]),
+            (Problem::INVALID_TOKEN, true, vec!["Bearer error=\"invalid_token\"".to_owned(), format!("DPoP {ALGS}")]),
+            (Problem::INVALID_DPOP_PROOF, true, vec![format!("DPoP error=\"invalid_dpop_proof\", {ALGS}")]),
+            (Problem::USE_DPOP_NONCE, true, vec![format!("DPoP error=\"use_dpop_nonce\", {ALGS}")]),
+            (Problem::ACCESS_DENIED, true, vec![]),
+        ] {
+            let refusal = Refusal::Problem(problem);
+            let told = |answer: Answer| {
+                let response = answer.into_response(Id::ZERO, false);
+                let values = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
+                values.map(|value| value.to_str().unwrap().to_owned()).collect::<Vec<_>>()
+            };
+            assert_eq!(told(super::problem(Id::ZERO, presented, &refusal)), schemes);
+            if presented {
+                assert_eq!(told(plain(&refusal.parts())), schemes);
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! The `Idempotency-Key` header.
+
+use sha2::Digest as _;
+
+use crate::error::Refusal;
+/// Bytes of a caller's id.
+const ID_BYTES_MAX: usize = 128;
+
+/// The caller's id of a request: 1 to 128 visible characters of ASCII.
+#[derive(Clone, PartialEq, Eq)]
+pub struct CallersId(pub(crate) Box<str>);
+
+impl CallersId {
+    /// Reads the field of a request.
+    ///
+    /// # Errors
+    /// It is empty, too long, or holds something else than visible ASCII.
+    pub fn read(value: &[u8]) -> Result<Self, Refusal> {
+        let fits = (1..=ID_BYTES_MAX).contains(&value.len()) && value.iter().all(u8::is_ascii_graphic);
+        let text = std::str::from_utf8(value).ok().filter(|_| fits);
+        text.map(|text| Self(text.into()))
+            .ok_or_else(|| Refusal::malformed("Idempotency-Key must be 1 to 128 visible ASCII characters, given once"))
+    }
+}
+
+/// Without the id: it says which answer may be asked for.
+impl std::fmt::Debug for CallersId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CallersId").finish_non_exhaustive()
+    }
+}

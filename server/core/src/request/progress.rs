@@ -1,0 +1,19 @@
+//! How far a request has got, which decides whether it may be retried or forwarded.
+
+/// The effects that a request has had so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Progress {
+    /// A change was committed, or recorded as about to take effect. The caller must not be told that nothing changed.
+    pub begun: bool,
+    /// A use of the token was taken, or may have been.
+    pub use_taken: bool,
+    /// The term in which this node began the request as the leader. The request is answered or committed in no other.
+    pub term: Option<u64>,
+}
+
+impl Progress {
+    /// Whether nothing has changed so far, not even the token.
+    pub fn is_untouched(self) -> bool {
+        !self.begun && !self.use_taken
+    }
+}

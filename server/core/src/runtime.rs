@@ -1,0 +1,15 @@
+//! The state of a running node and of its threads, and its background jobs and workflows.
+
+pub mod app;
+pub mod copies;
+pub mod detached;
+pub mod events;
+pub mod idempotency;
+pub mod job;
+pub mod keyring;
+pub mod node_call;
+pub mod observer;
+pub mod pause;
+pub mod state;
+pub mod worker;
+pub mod workflow;

@@ -1,0 +1,201 @@
+//! The state that all workers of a node share.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::io;
+use std::rc::{Rc, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwapOption;
+use keyward_audit::Journal;
+use keyward_crypto::Keyring;
+use keyward_model::event::{EventOutcome, LogPlace};
+use keyward_model::{Change, Command, Outcome, Table, Timestamp};
+use keyward_node::config::{Config, Tls};
+use keyward_node::limits::Gate;
+use keyward_node::metrics::{Count, Decisions, Traffic};
+use keyward_node::tls::Acceptor;
+use keyward_peers::Cluster;
+use keyward_peers::leader_link::LeaderLink;
+use keyward_policy::Policy;
+use keyward_state::error::storage;
+use keyward_state::idempotency::Remembered;
+use keyward_state::keys::KeySlot;
+use keyward_state::{Barrier, Committed, Draft, Generations, ThreadReader, seal};
+use keyward_storage::{Position, Reader, Store};
+use tokio::sync::{Semaphore, watch};
+
+use super::pause;
+use crate::audit::outcomes::Outcomes;
+use crate::audit::record::{Facts, Others};
+use crate::audit::recorder::{Receipt, Recorder};
+use crate::audit::stream::AuditStream;
+use crate::error::Refusal;
+use crate::error::failure::Failure;
+use crate::formats;
+use crate::runtime::copies::Copies;
+use crate::runtime::detached::Begun;
+use crate::runtime::events::Events;
+use crate::runtime::observer::Observed;
+use crate::runtime::state::{NodeState, NodeStates};
+
+/// The state that all workers share. A feature adds no field here: it implements [`NodeState`].
+pub struct App {
+    /// Sealed reads and writes.
+    pub barrier: Arc<Barrier>,
+    /// This node among its peers.
+    pub cluster: Arc<Cluster>,
+    /// Recent changes, for watchers.
+    pub events: Arc<Events>,
+    states: Arc<NodeStates>,
+    /// The configuration.
+    pub config: Config,
+    /// The state database, for more readers.
+    pub store: Store,
+    /// When the node started.
+    pub started: Timestamp,
+    /// One rotation of the keyring at a time.
+    pub rotating: tokio::sync::Mutex<()>,
+    /// Limits before parsing.
+    pub gate: Gate,
+    /// What goes between the nodes, counted.
+    pub traffic: Traffic,
+    /// What rules said, counted.
+    pub decisions: Decisions,
+    /// How often data of this node turned out to be damaged. Once it did, the node leaves the lead to others.
+    pub damage: Count,
+    /// TLS of the API, or `None` for plain HTTP.
+    pub tls: Option<Acceptor>,
+    /// The plain stream of the audit, where one is wanted.
+    pub audit_stream: Option<AuditStream>,
+    journal: Arc<Journal>,
+    outcomes: Arc<Outcomes>,
+    pub(super) failure: Arc<Failure>,
+}
+
+impl App {
+    /// Puts the shared parts together.
+    pub fn new(barrier: Arc<Barrier>, cluster: Arc<Cluster>, observed: Observed, config: Config, store: Store) -> Self {
+        let (started, gate) = (barrier.now(), Gate::new(&config.limits));
+        let Observed { states, events, outcomes } = observed;
+        Self {
+            barrier,
+            cluster,
+            events,
+            states,
+            config,
+            store,
+            started,
+            rotating: tokio::sync::Mutex::new(()),
+            gate,
+            traffic: Traffic::default(),
+            decisions: Decisions::default(),
+            damage: Count::default(),
+            tls: None,
+            audit_stream: None,
+            journal: Arc::clone(outcomes.journal()),
+            failure: Arc::clone(outcomes.failure()),
+            outcomes,
+        }
+    }
+
+    /// The node's instance of `T`, created on first use.
+    pub fn state<T: NodeState>(&self) -> &T {
+        self.states.get_or_insert_with(|| T::new(self))
+    }
+
+    /// Sets the node's instance of `T`, unless it has one.
+    pub(crate) fn set_state<T: NodeState>(&self, state: T) {
+        self.states.get_or_insert_with(|| state);
+    }
+
+    /// With a plain stream of the audit.
+    pub fn with_audit_stream(self, audit_stream: Option<AuditStream>) -> Self {
+        Self { audit_stream, ..self }
+    }
+
+    /// With TLS on the API.
+    pub fn with_tls(self, tls: Option<Acceptor>) -> Self {
+        Self { tls, ..self }
+    }
+
+    /// Whether there are keys and a root token.
+    pub fn is_initialised(&self) -> bool {
+        self.store.reader().ok().and_then(|reader| seal::installation(&reader).ok()).flatten().is_some()
+    }
+
+    /// The audit journal.
+    pub fn journal(&self) -> &Arc<Journal> {
+        &self.journal
+    }
+
+    /// The public key of the audit trail, in hex: what a verifier is given.
+    pub fn audit_key(&self) -> String {
+        hex::encode(self.journal.public_key())
+    }
+
+    /// Where clients reach this node.
+    pub fn address(&self) -> String {
+        if let Some(address) = &self.config.cluster.api_address {
+            return address.clone();
+        }
+        let plain = matches!(self.config.listen.tls, Tls::Plain | Tls::PlainAnywhere);
+        format!("{}://{}", if plain { "http" } else { "https" }, self.config.listen.address)
+    }
+
+    /// Whether audit records can be written. Asked before a write is proposed: its outcome has to be recorded, too.
+    ///
+    /// # Errors
+    /// [`Refusal::AuditUnavailable`].
+    pub fn audit_ready(&self) -> Result<(), Refusal> {
+        if self.outcomes.is_late() { Err(Refusal::AuditUnavailable) } else { Ok(()) }
+    }
+
+    /// Tries to write the records that wait for the audit file. False if they go on waiting.
+    pub fn catch_up_audit(&self) -> bool {
+        self.outcomes.flush()
+    }
+
+    /// Whether records of writes wait for the audit file. Only looks.
+    pub fn audit_is_late(&self) -> bool {
+        self.outcomes.is_late()
+    }
+
+    /// The state of this node stays as it is until this is dropped.
+    #[doc(hidden)]
+    pub fn hold_state(&self) -> impl Drop {
+        self.outcomes.hold()
+    }
+
+    /// Counts a refusal if data of this node is the reason that is not what it wrote.
+    pub fn note_damage(&self, refusal: &Refusal) {
+        if !matches!(refusal, Refusal::Integrity(_)) {
+            return;
+        }
+        if self.damage.get() == 0 && !self.barrier.node().is_alone() {
+            tracing::error!(
+                "data of this node is damaged: it leaves the lead to others until its next start; let a new node take its \
+                 place (`keyward operator join-token -replace=NODE`)"
+            );
+        }
+        self.damage.note();
+    }
+
+    /// The node must stop, for this reason.
+    pub fn fail(&self, why: &str) {
+        self.failure.stop(why);
+    }
+
+    /// Takes keys and opened copies away.
+    pub fn seal(&self) {
+        self.barrier.seal();
+        self.events.clear();
+        self.states.each().for_each(NodeState::on_seal);
+    }
+}
+
+impl std::fmt::Debug for App {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("App").field("barrier", &self.barrier).finish_non_exhaustive()
+    }
+}

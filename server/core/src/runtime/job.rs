@@ -1,0 +1,77 @@
+//! Jobs: what the server does by itself. Each is a task of its own on the first API thread, so that none waits for another.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::MissedTickBehavior;
+
+use crate::error::Refusal;
+use crate::runtime::pause;
+use crate::runtime::worker::Worker;
+
+/// How often most jobs look for work.
+pub const EVERY: Duration = Duration::from_secs(1);
+/// Most commands in one turn of a job, so that requests on the same thread are not starved.
+pub const PIECES_PER_TURN: usize = 64;
+
+/// Becomes true when the server stops.
+pub type Stop = watch::Receiver<bool>;
+/// A job at work.
+pub type Running = Pin<Box<dyn Future<Output = ()>>>;
+
+/// One job: a line in the registry.
+pub struct Job {
+    /// Its name in the log.
+    pub name: &'static str,
+    /// Runs it until the server stops.
+    pub run: fn(Rc<Worker>, Stop) -> Running,
+}
+
+/// Which nodes do a job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum On {
+    /// The one that leads, while it is unsealed: what changes the state.
+    Leader,
+    /// The same, but not during the pause after a restore: what rotates keys or acts on other systems.
+    ResumedLeader,
+    /// Each.
+    EveryNode,
+}
+
+/// Takes a turn again and again. A turn is short, can end anywhere, and finds out by itself what is to be done; one that fails
+/// is logged, and made up for by the next.
+pub async fn repeat(
+    worker: Rc<Worker>,
+    mut stop: Stop,
+    name: &'static str,
+    (on, every): (On, Duration),
+    mut turn: impl AsyncFnMut(&Worker) -> Result<(), Refusal>,
+) {
+    let mut tick = tokio::time::interval(every);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = tick.tick() => {}
+            _ = stop.wait_for(|stop| *stop) => return,
+        }
+        let barrier = &worker.app.barrier;
+        if on != On::EveryNode && (barrier.is_sealed() || !barrier.node().leads()) {
+            continue;
+        }
+        if on == On::ResumedLeader && pause::is_paused(&worker).unwrap_or(true) {
+            continue;
+        }
+        if let Err(refusal) = turn(&worker).await {
+            tracing::warn!(job = name, ?refusal, "a job is put off to its next turn");
+            worker.app.note_damage(&refusal);
+        }
+    }
+}
+
+impl std::fmt::Debug for Job {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Job").field("name", &self.name).finish_non_exhaustive()
+    }
+}

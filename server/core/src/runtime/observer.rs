@@ -1,0 +1,149 @@
+//! Updates caches, keys and the audit when Raft applies a command.
+
+use std::io;
+use std::sync::Arc;
+
+use keyward_model::event::LogPlace;
+use keyward_model::{Change, Command, Outcome, Table};
+use keyward_state::error::storage;
+use keyward_state::idempotency::Remembered;
+use keyward_state::keys::KeySlot;
+use keyward_state::{Generations, seal};
+use keyward_storage::{Position, Reader, Store};
+
+use crate::audit::outcomes::Outcomes;
+use crate::runtime::events::Events;
+use crate::runtime::state::{NodeState, NodeStates};
+/// The parts of a node that the observer updates. They exist before the [`App`](super::app::App), which needs Raft running.
+#[derive(Clone, Debug)]
+pub struct Observed {
+    pub(super) states: Arc<NodeStates>,
+    /// Recent changes, for watchers.
+    pub events: Arc<Events>,
+    /// The audit records of applied commands.
+    pub outcomes: Arc<Outcomes>,
+}
+
+impl Observed {
+    /// Starts without any state or events.
+    pub fn new(outcomes: Outcomes) -> Self {
+        Self { states: Arc::default(), events: Arc::default(), outcomes: Arc::new(outcomes) }
+    }
+}
+
+/// Hears of every applied command, on the writer thread, before its submitter is answered: opened copies of changed
+/// rows are dropped, and the outcome goes into the audit stream.
+pub struct Applied {
+    generations: Arc<Generations>,
+    keys: Arc<KeySlot>,
+    observed: Observed,
+    on_failure: Box<dyn Fn(&str) + Send + Sync>,
+}
+
+impl Applied {
+    /// An observer that calls `on_failure` when the node must stop.
+    pub fn new(
+        generations: Arc<Generations>,
+        keys: Arc<KeySlot>,
+        observed: Observed,
+        on_failure: Box<dyn Fn(&str) + Send + Sync>,
+    ) -> Self {
+        Self { generations, keys, observed, on_failure }
+    }
+
+    /// The keys are those of the keyring that was just applied. One that does not open seals the node: what is sealed from
+    /// now on it could not read.
+    fn follow(&self, sealed: &[u8]) {
+        if let Err(error) = self.keys.follow(sealed) {
+            tracing::error!(error = %error, "the keyring was changed and does not open: this node seals itself");
+            self.keys.clear();
+        }
+    }
+
+    fn forget(&self, command: &Command) {
+        for change in &command.changes {
+            if matches!(
+                change,
+                Change::Put { table: Table::Repeats, .. } | Change::Remove { table: Table::Repeats, .. }
+            ) {
+                self.generations.repeats().note(change);
+            }
+            let table = match change {
+                Change::Put { table, .. } | Change::Remove { table, .. } => *table,
+                Change::AddVersion { .. } | Change::Rewrap { .. } | Change::EraseVersion { .. } => continue,
+            };
+            self.generations.touched(table);
+            let key = match change {
+                Change::Put { row, .. } => &row.key,
+                Change::Remove { key, .. } => key,
+                _ => continue,
+            };
+            if let Change::Put { table: Table::Config, row } = change
+                && seal::is_keyring(&row.key)
+            {
+                self.follow(&row.body);
+            }
+            self.observed.states.each().for_each(|state| state.on_row_change(table, key));
+        }
+    }
+}
+
+impl keyward_raft::Observer for Applied {
+    fn applied(&self, position: Position, commands: &[(Command, Outcome)]) {
+        let place = LogPlace { term: position.term, index: position.index };
+        // A command that missed its state is decided anew by its submitter: that one will be recorded.
+        let done = commands.iter().filter(|(_, outcome)| *outcome == Outcome::Done).map(|(command, _)| command);
+        self.observed.outcomes.record(place, done.clone().map(|command| command.intent.as_slice()));
+        // First what readers see, then what they keep: whoever misses a kept copy from here on reads the new state.
+        self.generations.advance();
+        for command in done {
+            self.generations.note_time(command.at);
+            self.forget(command);
+        }
+        self.observed.events.hear(position.index, commands);
+    }
+
+    fn has_room(&self) -> bool {
+        self.observed.outcomes.has_room()
+    }
+
+    fn before_purge(&self) -> io::Result<()> {
+        match self.observed.outcomes.make_durable() {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(io::Error::other("records of writes wait for the audit file")),
+            Err(error) => {
+                (self.on_failure)(&error.to_string());
+                Err(io::Error::other(error))
+            }
+        }
+    }
+
+    fn replaced(&self, store: &Store) {
+        self.generations.advance();
+        let read = |reader: Reader| {
+            self.generations.note_time(reader.newest().map_err(storage)?);
+            *self.generations.repeats() = Remembered::of_state(&reader).map_err(storage)?;
+            seal::keyring_row(&reader)
+        };
+        match store.reader().map_err(storage).and_then(read) {
+            Ok(Some(sealed)) => self.follow(&sealed),
+            Ok(None) => {}
+            Err(_) => (self.on_failure)("the state that came from another node cannot be read"),
+        }
+        self.observed.states.each().for_each(NodeState::on_snapshot);
+        self.observed.events.clear();
+        let applied = store.reader().and_then(|reader| reader.meta()).ok().and_then(|meta| meta.applied);
+        self.observed.events.skip_to(applied.map_or(0, |at| at.index));
+        self.generations.all();
+    }
+
+    fn failed(&self, error: &str) {
+        (self.on_failure)(error);
+    }
+}
+
+impl std::fmt::Debug for Applied {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Applied").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,82 @@
+//! After a restore the cluster is paused: it serves its own data, and does nothing outside until an operator resumes it.
+//!
+//! The cluster that made the backup may still run, and what the backup knows of other systems is out of date.
+
+use keyward_model::{Table, Timestamp};
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft};
+use keyward_storage::Reader;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Refusal;
+use crate::runtime::worker::Worker;
+
+/// The key of the row in the table of the configuration, which a sealed node can read.
+const KEY: &[u8] = b"restored";
+
+/// The last restore of this state.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Restored {
+    /// When it was done.
+    pub at: Timestamp,
+    /// When the backup was made.
+    pub backup: Timestamp,
+    /// Whether nobody has resumed the cluster since.
+    pub paused: bool,
+    /// Batch tokens of this second or before are revoked. They have no rows that could be removed.
+    pub revoked_until_s: Option<i64>,
+}
+
+/// Whether the cluster was restored and not resumed.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn is_paused(worker: &Worker) -> Result<bool, Refusal> {
+    Ok(paused_as_of(worker)?.is_some())
+}
+
+/// While the cluster is paused: when its backup was made.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn paused_as_of(worker: &Worker) -> Result<Option<Timestamp>, Refusal> {
+    if let Some(unfinished) = worker.app.cluster.restore() {
+        return Ok(Some(unfinished.backup));
+    }
+    Ok(Restored::load(worker.reader())?.filter(|restored| restored.paused).map(|restored| restored.backup))
+}
+
+/// Whether a restore has revoked the batch tokens of this time, or may be about to.
+pub(super) fn is_revoked(worker: &Worker, created: Timestamp) -> Result<bool, Refusal> {
+    Ok(worker.app.cluster.restore().is_some()
+        || Restored::load(worker.reader())?.is_some_and(|restored| restored.revoked_until_s >= Some(created.seconds())))
+}
+
+/// Refuses while the cluster is paused. Called before anything is done in another system.
+///
+/// # Errors
+/// It is paused.
+pub fn refuse(worker: &Worker) -> Result<(), Refusal> {
+    let text = "this cluster was restored from a backup and calls no other system until `keyward operator resume`";
+    if is_paused(worker)? { Err(Refusal::Unavailable(text.into())) } else { Ok(()) }
+}
+
+impl Restored {
+    /// Reads it; `None` if the state never was restored.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn load(reader: &Reader) -> Result<Option<Self>, Refusal> {
+        let Some(row) = reader.row(Table::Config, KEY).map_err(storage)? else { return Ok(None) };
+        serde_json::from_slice(&row.body).map(Some).map_err(|error| Refusal::damaged("row of the restore", error))
+    }
+
+    /// Writes it.
+    ///
+    /// # Errors
+    /// The row before it cannot be read.
+    pub fn put(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        let body = serde_json::to_vec(self).map_err(|error| Refusal::internal(error.to_string()))?;
+        Ok(draft.put(Table::Config, KEY, Columns::default(), &body)?)
+    }
+}

@@ -1,0 +1,109 @@
+//! In-memory state that a feature owns, stored by type so that [`App`] need not know the feature.
+
+use std::any::Any;
+use std::fmt;
+use std::iter::successors;
+use std::sync::OnceLock;
+
+use keyward_model::Table;
+
+use crate::runtime::app::App;
+
+/// State of which a node has one instance; see [`App::state`].
+pub trait NodeState: Any + Send + Sync {
+    /// Creates the instance on first use. Under a race it may be called twice, and one result dropped.
+    fn new(app: &App) -> Self
+    where
+        Self: Sized;
+
+    /// The node was sealed: drop everything that was decrypted or entered.
+    fn on_seal(&self) {}
+
+    /// A row was written or removed. Runs on the thread that applies commands, before the writer is answered.
+    fn on_row_change(&self, _table: Table, _key: &[u8]) {}
+
+    /// A snapshot replaced the state, so any row may have changed.
+    fn on_snapshot(&self) {}
+}
+
+/// The instances of a node. An append-only list: requests read it without a lock, and it has a dozen entries.
+#[derive(Default)]
+pub(super) struct NodeStates(OnceLock<Box<Entry>>);
+
+struct Entry {
+    state: Box<dyn NodeState>,
+    next: NodeStates,
+}
+
+impl NodeStates {
+    pub(super) fn get_or_insert_with<T: NodeState>(&self, create: impl FnOnce() -> T) -> &T {
+        if let Some(found) = self.each().find_map(downcast) {
+            return found;
+        }
+        // Created outside the cell, because `create` may ask for another state.
+        let mut entry = Box::new(Entry { state: Box::new(create()), next: Self::default() });
+        let mut list = self;
+        loop {
+            let rejected = list.0.set(entry).err();
+            let present = list.0.wait();
+            match (downcast(&*present.state), rejected) {
+                (Some(found), _) => return found,
+                (None, Some(rejected)) => (entry, list) = (rejected, &present.next),
+                (None, None) => unreachable!("the entry that was just added holds a `T`"),
+            }
+        }
+    }
+
+    pub(super) fn each(&self) -> impl Iterator<Item = &dyn NodeState> {
+        successors(self.0.get(), |entry| entry.next.0.get()).map(|entry| &*entry.state)
+    }
+}
+
+fn downcast<T: NodeState>(state: &dyn NodeState) -> Option<&T> {
+    let state: &dyn Any = state;
+    state.downcast_ref()
+}
+
+impl fmt::Debug for NodeStates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeStates").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+    use std::thread;
+
+    use super::*;
+
+    struct Numbered<const N: usize>(usize);
+
+    impl<const N: usize> NodeState for Numbered<N> {
+        fn new(_: &App) -> Self {
+            Self(0)
+        }
+    }
+
+    #[test]
+    fn racing_threads_get_the_same_instance_of_each_type() {
+        let (states, created) = (NodeStates::default(), Barrier::new(4));
+        let get = |thread: usize| {
+            let first = states.get_or_insert_with(|| {
+                created.wait();
+                Numbered::<1>(thread)
+            });
+            (first.0, states.get_or_insert_with(|| Numbered::<2>(thread)).0)
+        };
+        let seen = thread::scope(|scope| [0, 1, 2, 3].map(|n| scope.spawn(move || get(n))).map(|t| t.join().unwrap()));
+        assert!(seen.iter().all(|pair| *pair == seen[0]), "{seen:?}");
+        assert_eq!(states.each().count(), 2);
+    }
+
+    #[test]
+    fn a_state_can_use_another_while_it_is_created() {
+        let states = NodeStates::default();
+        let outer = states.get_or_insert_with(|| Numbered::<1>(states.get_or_insert_with(|| Numbered::<2>(7)).0 + 1));
+        assert_eq!(outer.0, 8);
+    }
+}

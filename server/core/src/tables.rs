@@ -1,0 +1,130 @@
+//! The control tables: mounts, ACL policies, rules and quotas.
+
+pub mod engine;
+pub mod ledger;
+pub mod lock_rules;
+pub mod mounts;
+pub mod policies;
+pub mod quotas;
+pub mod rules;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwapOption;
+use keyward_model::Table;
+use keyward_policy::Policy;
+
+use self::mounts::MountTable;
+use self::quotas::Quotas;
+use self::rules::active::Active;
+use self::rules::rows::Seen;
+use crate::error::Refusal;
+use crate::formats;
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+
+/// The opened control tables: small, read by every request, replaced as a whole when one of their rows changes.
+#[derive(Debug)]
+pub struct Tables {
+    /// All mounts.
+    pub mounts: Arc<MountTable>,
+    /// All policies by name.
+    pub policies: Arc<HashMap<String, Arc<Policy>>>,
+    /// The rules in force.
+    pub rules: Arc<Active>,
+    /// The rate-limit quotas.
+    pub quotas: Arc<Quotas>,
+    /// Whether anything but ACL policies has a say about secrets.
+    pub guarded: bool,
+    /// The generation of the mounts that these are.
+    pub mounts_generation: u64,
+    /// The format of the data that is in use.
+    pub format: u32,
+    /// The generation of the policies that these are.
+    pub policies_generation: u64,
+    /// The generation of the rules that these are.
+    pub rules_generation: u64,
+    tenants_generation: u64,
+}
+
+/// The tables as they were last loaded.
+#[derive(Default)]
+struct TableCache {
+    current: ArcSwapOption<Tables>,
+    /// Held while loading, so that one thread loads and the others wait.
+    loading: Mutex<()>,
+}
+
+impl NodeState for TableCache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+
+    fn on_seal(&self) {
+        self.current.store(None);
+    }
+}
+
+impl Worker {
+    /// The control tables as they are now.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn tables(&self) -> Result<Arc<Tables>, Refusal> {
+        let (app, cache) = (&self.app, self.app.state::<TableCache>());
+        let generations = app.barrier.generations();
+        let current = |tables: &Tables| {
+            tables.mounts_generation == generations.of(Table::Mounts)
+                && tables.policies_generation == generations.of(Table::Policies)
+                && tables.rules_generation == generations.of(Table::PolicySets)
+                && tables.tenants_generation == generations.of(Table::Tenants)
+        };
+        if let Some(tables) = cache.current.load_full().filter(|tables| current(tables)) {
+            return Ok(tables);
+        }
+        let _loading = cache.loading.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(tables) = cache.current.load_full().filter(|tables| current(tables)) {
+            return Ok(tables);
+        }
+        let keyring = app.barrier.keyring()?;
+        // The generations are read first: a change that comes in between makes these tables old, never wrongly new.
+        let (mounts_generation, policies_generation) = (generations.of(Table::Mounts), generations.of(Table::Policies));
+        let (rules_generation, tenants_generation) =
+            (generations.of(Table::PolicySets), generations.of(Table::Tenants));
+        let (reader, enforcement) = (self.reader(), &app.config.enforcement);
+        let format = formats::load(&keyring, reader)?;
+        formats::check(format).inspect_err(|why| app.fail(why)).map_err(|why| Refusal::Unavailable(why.into()))?;
+        // What did not change is not read again.
+        let before = cache.current.load_full();
+        let mounts = match before.as_ref().filter(|before| before.mounts_generation == mounts_generation) {
+            Some(before) => Arc::clone(&before.mounts),
+            None => Arc::new(MountTable::load(&keyring, reader, app)?),
+        };
+        let policies = match before.as_ref().filter(|before| before.policies_generation == policies_generation) {
+            Some(before) => Arc::clone(&before.policies),
+            None => Arc::new(policies::load(&keyring, reader)?),
+        };
+        let mut seen = Seen { keyring: &keyring, reader };
+        let rules = Active::load(&mut seen, before.as_ref().map(|before| &before.rules), enforcement.strict)?;
+        let quotas = match before.as_ref().filter(|before| before.tenants_generation == tenants_generation) {
+            Some(before) => Arc::clone(&before.quotas),
+            None => Arc::new(Quotas::load(&keyring, reader, before.as_ref().map(|before| &*before.quotas))?),
+        };
+        let tables = Arc::new(Tables {
+            quotas,
+            format,
+            mounts,
+            policies,
+            guarded: !rules.is_silent() || enforcement.tenant_allowed_mounts.is_some(),
+            rules,
+            mounts_generation,
+            policies_generation,
+            rules_generation,
+            tenants_generation,
+        });
+        cache.current.store(Some(Arc::clone(&tables)));
+        Ok(tables)
+    }
+}

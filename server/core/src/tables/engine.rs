@@ -1,0 +1,68 @@
+//! The properties of a secrets engine or auth method that mounts and authorization depend on.
+
+use std::any::Any;
+use std::fmt;
+
+use keyward_cedar::{Action, Attributes};
+use keyward_model::Table;
+use keyward_policy::Operation;
+
+use crate::error::Refusal;
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+use crate::tables::mounts::Mount;
+/// Where an engine may stand.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stands {
+    /// At this one place, which nobody can change.
+    Fixed(&'static str),
+    /// Wherever somebody enables it.
+    Secrets,
+    /// The same, below `auth/`.
+    Auth,
+}
+
+/// What rules ask of the secret at a path below a mount.
+pub type AttributesOf = fn(&Worker, &Mount, &str) -> Result<Attributes, Refusal>;
+
+/// The engine behind a mount, without its handlers. [`Engine`](crate::pipeline::endpoint::Engine) implements it.
+pub trait EngineType: Any + Sync + fmt::Debug {
+    /// The engine's name in the mount table.
+    fn kind(&self) -> &'static str;
+    /// Where the engine can be mounted.
+    fn stands(&self) -> Stands;
+    /// The table that holds the names of its secrets, if it stores any.
+    fn names(&self) -> Option<Table>;
+    /// The name of the external store that holds its secrets, if there is one.
+    fn external_store(&self) -> Option<&'static str>;
+    /// Whether its secrets are versioned and come from a provider.
+    fn has_provider(&self) -> bool;
+    /// Looks up the attributes of a secret; without it every secret has the default ones.
+    fn attributes(&self) -> Option<AttributesOf>;
+    /// The action that `operation` on `path` below the mount performs, with the path of the secret.
+    fn secret_action<'a>(&self, path: &'a str, operation: Operation) -> Option<(Action, &'a str)>;
+}
+
+impl PartialEq for dyn EngineType {
+    fn eq(&self, other: &Self) -> bool {
+        self.kind() == other.kind()
+    }
+}
+
+/// The engines of this node.
+#[derive(Debug, Default)]
+pub struct EngineTypes(pub(crate) Vec<&'static dyn EngineType>);
+
+impl EngineTypes {
+    /// The engine with this name in the mount table.
+    pub fn get(&self, kind: &str) -> Option<&'static dyn EngineType> {
+        self.0.iter().copied().find(|engine| engine.kind() == kind)
+    }
+}
+
+impl NodeState for EngineTypes {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+}

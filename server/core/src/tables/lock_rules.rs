@@ -1,0 +1,34 @@
+//! The user lockout settings of an auth method.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+/// When wrong credentials lock a name.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LockRules {
+    /// Wrong ones in a row.
+    pub threshold: u32,
+    /// Seconds that the lock lasts.
+    pub duration_s: i64,
+    /// Seconds without a wrong one after which the count begins anew.
+    pub reset_s: i64,
+    /// Whether nothing is locked.
+    pub disabled: bool,
+}
+
+impl Default for LockRules {
+    fn default() -> Self {
+        Self { threshold: 5, duration_s: 900, reset_s: 900, disabled: false }
+    }
+}
+
+impl LockRules {
+    /// As reads of a mount show them.
+    pub fn shown(&self) -> Map<String, Value> {
+        Map::from_iter([
+            ("user_lockout_threshold".to_owned(), json!(self.threshold)),
+            ("user_lockout_duration".to_owned(), json!(self.duration_s)),
+            ("user_lockout_counter_reset_duration".to_owned(), json!(self.reset_s)),
+            ("user_lockout_disable".to_owned(), json!(self.disabled)),
+        ])
+    }
+}

@@ -1,0 +1,537 @@
+//! Mounts: where in the tree of paths which engine or auth method answers.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use keyward_crypto::Keyring;
+use keyward_model::event::EventKind;
+use keyward_model::{Entropy, Id, Table};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::keys::Keys;
+use keyward_state::tenant::Tenant;
+use keyward_state::{Columns, Draft};
+use keyward_storage::Reader;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::audit::record::{Facts, HERE};
+use crate::audit::references::{self, References};
+use crate::error::Refusal;
+use crate::runtime::app::App;
+use crate::runtime::worker::Worker;
+use crate::tables::engine::{EngineType, EngineTypes, Stands};
+use crate::tables::lock_rules::LockRules;
+
+/// Default and longest lease of the system, in seconds: 768 hours.
+pub const SYSTEM_LEASE_S: i64 = 2_764_800;
+
+/// The kind of the mount of identities.
+pub const IDENTITY: &str = "identity";
+
+/// The scheme of secrets that this server made, whichever engine keeps them.
+pub const OWN_SCHEME: &str = "keyward+kv2";
+
+/// Moves of one mount that are remembered: who moved it asks what became of that, of whichever node.
+pub const MOVES_MAX: usize = 8;
+
+/// One mount, as kept sealed in its row.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Mount {
+    /// Never reused; stays when the mount moves.
+    pub id: Id,
+    /// Where it stands, with a trailing slash; auth methods begin with `auth/`.
+    pub path: String,
+    /// The name of the engine that answers. Open, since a later release may have put it there.
+    pub kind: Cow<'static, str>,
+    /// That engine; `None` where this build does not know it, and in rows that were just read.
+    #[serde(skip)]
+    pub engine: Option<&'static dyn EngineType>,
+    /// For people.
+    pub description: String,
+    /// `kv_1a2b3c4d`.
+    pub accessor: String,
+    /// Options as given, as text. `None` is shown as null.
+    pub options: Option<BTreeMap<String, String>>,
+    /// Seconds; 0 = the system's.
+    pub default_lease_s: i64,
+    /// Seconds; 0 = the system's.
+    pub max_lease_s: i64,
+    /// `force_no_cache`, kept and shown.
+    pub force_no_cache: bool,
+    /// `hidden`, `unauth` or empty.
+    pub listing_visibility: String,
+    /// Replicated setups only; kept and shown.
+    pub local: bool,
+    /// Kept and shown.
+    pub seal_wrap: bool,
+    /// Kept and shown.
+    pub external_entropy_access: bool,
+    /// Lists of the configuration that are kept and shown: name → values.
+    #[serde(default)]
+    pub lists: BTreeMap<String, Vec<String>>,
+    /// Auth methods: `default-service` and so on.
+    #[serde(default)]
+    pub token_type: Option<String>,
+    /// Log-in methods: when wrong credentials lock a name. `None` for the defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lockout: Option<LockRules>,
+    /// KV v2: the mount's configuration, as the engine encodes it.
+    #[serde(default)]
+    pub kv: Option<keyward_kv::KvConfig>,
+    /// Why it is not served for now.
+    #[serde(default)]
+    pub closed: Option<Closed>,
+    /// Its newest moves, the last one last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<Move>,
+    /// How the URIs of its secrets begin: `openbao+kv2`. It stays when the secrets come to stand here. `None`: [`OWN_SCHEME`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheme: Option<Cow<'static, str>>,
+    /// How often it was told where its secrets stand, if that is elsewhere: what is kept of that is good for one number.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub told: u64,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// A move of a mount. It is done with the command that remembers it.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Move {
+    /// What the mover was told to ask by.
+    pub id: Id,
+    /// Where it stood.
+    pub from: String,
+    /// Where it was moved to.
+    pub to: String,
+}
+
+/// Why a mount is closed. Until that is done it answers nothing, and stays closed across restarts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Closed {
+    /// Its entries become versions: from KV v1 to v2.
+    Raising,
+    /// It is emptied, then removed.
+    Removing,
+    /// Its secrets come to stand in another place: it takes no changes for a moment, and answers reads.
+    Moving,
+}
+
+impl Mount {
+    /// The name of the external store that holds this mount's secrets, if there is one.
+    pub fn external_store(&self) -> Option<&'static str> {
+        self.engine?.external_store()
+    }
+
+    /// The audit references of `path` below this mount. `selected` names a version as the end of a URI does.
+    pub fn references(&self, keys: &Keys, path: &str, selected: Option<&str>) -> References {
+        let mut uri = references::uri(&format!("{}://", self.scheme()), &self.path, path);
+        let resource = keys.references.resource_ref(&uri);
+        uri.push_str(selected.unwrap_or_default());
+        References { resource, pointer: keys.references.pointer_ref(&uri) }
+    }
+
+    /// The mount of identities as it is until somebody changes its settings: only then it has a row. WHY: installations that
+    /// are older than identities have it, too.
+    pub fn identity(keyring: &Keyring) -> Self {
+        let id = keyring.names().folder(Id::ZERO, b"identity/");
+        Self {
+            id,
+            path: "identity/".to_owned(),
+            kind: IDENTITY.into(),
+            engine: None,
+            description: "identity store".to_owned(),
+            accessor: format!("identity_{}", hex::encode(&id.0[..4])),
+            options: None,
+            default_lease_s: 0,
+            max_lease_s: 0,
+            force_no_cache: false,
+            listing_visibility: String::new(),
+            local: false,
+            seal_wrap: false,
+            external_entropy_access: false,
+            lists: BTreeMap::new(),
+            token_type: None,
+            lockout: None,
+            kv: None,
+            closed: None,
+            moves: Vec::new(),
+            scheme: None,
+            told: 0,
+        }
+    }
+
+    /// How the URIs of its secrets begin, without `://`. KV version 1 has no scheme of its own: a mount keeps its references
+    /// when it is upgraded.
+    pub fn scheme(&self) -> &str {
+        self.scheme.as_deref().unwrap_or(OWN_SCHEME)
+    }
+
+    /// The type name as the API shows it.
+    pub fn type_name(&self) -> &str {
+        match &*self.kind {
+            "kv1" | "kv2" => "kv",
+            // Clients look for mounts of this type, and what they do there works.
+            _ if self.external_store().is_some() => "kv",
+            kind => kind,
+        }
+    }
+
+    /// That it answers reads.
+    ///
+    /// # Errors
+    /// [`Refusal::mount_closed`].
+    pub fn readable(&self) -> Result<(), Refusal> {
+        if self.closed == Some(Closed::Moving) { Ok(()) } else { self.serving() }
+    }
+
+    /// Whether its secrets have URIs.
+    pub fn has_uris(&self) -> bool {
+        self.kind == "kv2" || self.engine.is_some_and(|engine| engine.has_provider())
+    }
+
+    /// Whether this server stores its secrets, and not an external store or files.
+    pub fn is_local(&self) -> bool {
+        self.engine.is_none_or(|engine| !engine.has_provider() && engine.external_store().is_none())
+    }
+
+    /// Whether there are secrets in it, which rules can be about.
+    pub fn has_secrets(&self) -> bool {
+        self.engine.is_some_and(|engine| engine.names().is_some() || engine.external_store().is_some())
+    }
+
+    /// Who keeps its secrets, as records say it.
+    pub fn keeper(&self) -> &'static str {
+        self.external_store().unwrap_or(HERE)
+    }
+
+    /// That it is not closed.
+    ///
+    /// # Errors
+    /// [`Refusal::mount_closed`].
+    pub fn serving(&self) -> Result<(), Refusal> {
+        if self.closed.is_none() { Ok(()) } else { Err(Refusal::mount_closed()) }
+    }
+
+    /// Moves it, and remembers that. Of its moves before, the oldest may be forgotten.
+    pub fn move_to(&mut self, to: &str, id: Id) {
+        let from = std::mem::replace(&mut self.path, to.to_owned());
+        self.moves.push(Move { id, from, to: to.to_owned() });
+        self.moves.drain(..self.moves.len().saturating_sub(MOVES_MAX));
+    }
+
+    /// Where it stands, as names of tokens begin: without `auth/`, and with hyphens for slashes.
+    pub fn display_name(&self) -> String {
+        self.path.strip_prefix("auth/").unwrap_or(&self.path).trim_end_matches('/').replace('/', "-")
+    }
+
+    /// Whether it stands at a place that nobody can change.
+    pub fn is_fixed(&self) -> bool {
+        self.engine.is_some_and(|engine| matches!(engine.stands(), Stands::Fixed(_)))
+    }
+
+    /// Whether it is an auth method.
+    pub fn is_auth(&self) -> bool {
+        self.path.starts_with("auth/")
+    }
+
+    /// Default lease in seconds; it may be longer than the longest.
+    pub fn default_lease(&self) -> i64 {
+        self.effective(self.default_lease_s)
+    }
+
+    /// Effective longest lease in seconds.
+    pub fn max_lease(&self) -> i64 {
+        self.effective(self.max_lease_s)
+    }
+
+    /// 0 stands for the system's lease. So does what is negative where tokens get it: none of them would live.
+    fn effective(&self, lease_s: i64) -> i64 {
+        if lease_s == 0 || (lease_s < 0 && self.is_auth()) { SYSTEM_LEASE_S } else { lease_s }
+    }
+
+    /// The lists of its configuration that are not empty. The system's own paths are told what a client accepts, always.
+    pub fn shown_lists(&self) -> BTreeMap<String, Vec<String>> {
+        let mut lists = self.lists.clone();
+        lists.retain(|_, values| !values.is_empty());
+        if self.path == "sys/" {
+            lists.insert("passthrough_request_headers".into(), vec!["Accept".into()]);
+        }
+        lists
+    }
+
+    /// The mount as `sys/mounts` shows it.
+    pub fn info(&self) -> Value {
+        let mut config = json!({
+            "default_lease_ttl": self.default_lease_s,
+            "force_no_cache": self.force_no_cache,
+            "max_lease_ttl": self.max_lease_s,
+        });
+        if !self.listing_visibility.is_empty() {
+            config["listing_visibility"] = json!(self.listing_visibility);
+        }
+        for (name, values) in self.shown_lists() {
+            config[name] = json!(values);
+        }
+        if let Some(kind) = &self.token_type {
+            config["token_type"] = json!(kind);
+        }
+        if let Some(rules) = &self.lockout {
+            config["user_lockout_config"] = Value::Object(rules.shown());
+        }
+        let mut info = json!({
+            "accessor": self.accessor,
+            "config": config,
+            "description": self.description,
+            "external_entropy_access": self.external_entropy_access,
+            "local": self.local,
+            "options": self.options,
+            "plugin_version": "",
+            "running_plugin_version": keyward_node::build::PLUGIN_VERSION,
+            "running_sha256": "",
+            "seal_wrap": self.seal_wrap,
+            "type": self.type_name(),
+            "uuid": self.id.to_uuid(),
+        });
+        if !["system", "identity", "cubbyhole", "token", "generic"].contains(&&*self.kind) {
+            info["deprecation_status"] = json!("supported");
+        }
+        if let Some(scheme) = &self.scheme {
+            info["scheme"] = json!(scheme);
+        }
+        if let Some(name) = self.external_store() {
+            info["provider"] = json!(name);
+        }
+        info
+    }
+
+    /// The row's body.
+    ///
+    /// # Errors
+    /// None in practice: plain data always serialises.
+    pub fn encode(&self) -> Result<Vec<u8>, Refusal> {
+        serde_json::to_vec(self).map_err(|error| Refusal::internal(format!("mount: {error}")))
+    }
+}
+
+/// All mounts by path.
+#[derive(Debug, Default)]
+pub struct MountTable(BTreeMap<String, std::sync::Arc<Mount>>);
+
+impl MountTable {
+    /// Reads and opens all mounts.
+    ///
+    /// # Errors
+    /// A row cannot be read or does not open.
+    pub fn load(keyring: &Keyring, reader: &Reader, app: &App) -> Result<Self, Refusal> {
+        let engines = app.state::<EngineTypes>();
+        let mut out = BTreeMap::new();
+        for row in reader.children(Table::Mounts, Tenant::DEFAULT.mounts(), None, usize::MAX).map_err(storage)? {
+            let mut mount = decode(open(keyring, Table::Mounts, &row)?.body.expose())?;
+            mount.engine = engines.get(&mount.kind);
+            out.insert(mount.path.clone(), std::sync::Arc::new(mount));
+        }
+        let identity = Mount::identity(keyring);
+        out.entry(identity.path.clone())
+            .or_insert_with(|| std::sync::Arc::new(Mount { engine: engines.get(&identity.kind), ..identity }));
+        Ok(Self(out))
+    }
+
+    /// The mount that answers for `path`, and the rest of the path below it. `path` equal to the mount's path without
+    /// its slash is the mount's root, too.
+    pub fn resolve<'a>(&self, path: &'a str) -> Option<(&std::sync::Arc<Mount>, &'a str)> {
+        // Mounts never nest, so the greatest path that is not after ours is the only candidate but for `a` against `a/`.
+        let candidates = self.0.range::<str, _>((std::ops::Bound::Unbounded, std::ops::Bound::Included(path)));
+        if let Some((prefix, mount)) = candidates.rev().take(1).next()
+            && let Some(rest) = path.strip_prefix(prefix.as_str())
+        {
+            return Some((mount, rest));
+        }
+        let bare = format!("{path}/");
+        self.0.get(&bare).map(|mount| (mount, ""))
+    }
+
+    /// The mount at exactly this path (with trailing slash).
+    pub fn get(&self, path: &str) -> Option<&std::sync::Arc<Mount>> {
+        self.0.get(path)
+    }
+
+    /// The scheme of the secrets of the mount with this name, which has no slash at its end.
+    pub fn scheme_of(&self, name: &str) -> &str {
+        self.0.get(&format!("{name}/")).map_or(OWN_SCHEME, |mount| mount.scheme())
+    }
+
+    /// Whether a URI that begins so can name a secret of the mount with this name. What is there, or not there, is no part of it.
+    pub fn knows(&self, scheme: &str, name: &str) -> bool {
+        let has_uris = self.0.get(&format!("{name}/")).is_none_or(|mount| mount.has_uris());
+        has_uris && scheme == self.scheme_of(name)
+    }
+
+    /// A mount that stands at, below or above `path` (with trailing slash), so that `path` cannot be one.
+    pub fn conflict(&self, path: &str) -> Option<&std::sync::Arc<Mount>> {
+        self.0.values().find(|mount| mount.path.starts_with(path) || path.starts_with(mount.path.as_str()))
+    }
+
+    /// The move that has this id, if it is remembered.
+    pub fn moved(&self, id: Id) -> Option<&Move> {
+        self.0.values().flat_map(|mount| &mount.moves).find(|moved| moved.id == id)
+    }
+
+    /// All mounts, by path.
+    pub fn iter(&self) -> impl Iterator<Item = &std::sync::Arc<Mount>> {
+        self.0.values()
+    }
+}
+
+/// The key of the mount of this id.
+pub fn key_of(id: Id) -> Vec<u8> {
+    Tenant::DEFAULT.mount(id)
+}
+
+/// Puts a mount in place.
+///
+/// # Errors
+/// Its predecessor cannot be read.
+pub fn put(draft: &mut Draft<'_>, mount: &Mount) -> Result<(), Refusal> {
+    Ok(draft.put(Table::Mounts, &key_of(mount.id), Columns::default(), &mount.encode()?)?)
+}
+
+/// That a mount is still what a request found, also after all commands before this one: a write that was on its way while the
+/// mount was closed, moved, raised or removed would end where nobody looks.
+///
+/// # Errors
+/// It is not: [`Refusal::NoRoute`], [`Refusal::mount_closed`].
+pub fn demand_unchanged(draft: &mut Draft<'_>, found: &Mount) -> Result<(), Refusal> {
+    let now = draft.get(Table::Mounts, &key_of(found.id))?.map(|opened| decode(opened.body.expose())).transpose()?;
+    let now = now.filter(|now| now.path == found.path).ok_or_else(|| Refusal::NoRoute(found.path.clone()))?;
+    now.serving()?;
+    if now.kind == found.kind { Ok(()) } else { Err(Refusal::mount_closed()) }
+}
+
+/// Reads what [`Mount::encode`] wrote.
+///
+/// # Errors
+/// [`Refusal::Internal`] if the body is not a mount.
+pub fn decode(body: &[u8]) -> Result<Mount, Refusal> {
+    serde_json::from_slice(body).map_err(|error| Refusal::damaged("mount row", error))
+}
+
+/// `kv_1a2b3c4d`.
+pub fn accessor_of(prefix: &str, entropy: &dyn Entropy) -> String {
+    let mut random = [0; 4];
+    entropy.fill(&mut random);
+    format!("{prefix}_{}", hex::encode(random))
+}
+
+/// Mounts as all commands before this one leave them.
+pub fn current(draft: &mut Draft<'_>) -> Result<Vec<Mount>, Refusal> {
+    let mut out = Vec::new();
+    for key in draft.keys_below(Table::Mounts, Tenant::DEFAULT.mounts(), None, usize::MAX >> 1)? {
+        if let Some(opened) = draft.get(Table::Mounts, &key)? {
+            out.push(decode(opened.body.expose())?);
+        }
+    }
+    if !out.iter().any(|mount| mount.kind == IDENTITY) {
+        out.push(Mount::identity(draft.keyring()));
+    }
+    Ok(out)
+}
+
+/// The mount at a place, as all commands before this one leave it.
+/// The mount at exactly this path, as the command in progress sees it.
+pub fn current_at(draft: &mut Draft<'_>, place: &str) -> Result<Option<Mount>, Refusal> {
+    Ok(current(draft)?.into_iter().find(|mount| mount.path == place))
+}
+
+/// What the record says of work that the server goes on with by itself.
+pub fn facts_of_server(worker: &Worker) -> Facts {
+    let mut facts = Facts::of_server(&worker.app.barrier);
+    facts.set(EventKind::SysConfig, "administer", "system");
+    facts.object = Some("mount");
+    facts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mount(path: &str, kind: &'static str) -> Mount {
+        Mount {
+            id: Id::ZERO,
+            path: path.to_owned(),
+            kind: kind.into(),
+            engine: None,
+            description: String::new(),
+            accessor: String::new(),
+            options: None,
+            default_lease_s: 0,
+            max_lease_s: 0,
+            force_no_cache: false,
+            listing_visibility: String::new(),
+            local: false,
+            seal_wrap: false,
+            external_entropy_access: false,
+            lists: BTreeMap::new(),
+            token_type: None,
+            lockout: None,
+            kv: None,
+            closed: None,
+            moves: Vec::new(),
+            scheme: None,
+            told: 0,
+        }
+    }
+
+    fn table(paths: &[&str]) -> MountTable {
+        let mounts = paths.iter().map(|path| mount(path, "kv2"));
+        MountTable(mounts.map(|mount| (mount.path.clone(), std::sync::Arc::new(mount))).collect())
+    }
+
+    #[test]
+    fn a_lease_that_is_not_set_is_the_systems() {
+        let mut mount = mount("kv/", "kv1");
+        mount.max_lease_s = 3600;
+        assert_eq!((mount.default_lease(), mount.max_lease()), (SYSTEM_LEASE_S, 3600));
+        mount.default_lease_s = -5;
+        assert_eq!(mount.default_lease(), -5);
+        mount.path = "auth/token/".into();
+        (mount.default_lease_s, mount.max_lease_s) = (-5, -1);
+        assert_eq!((mount.default_lease(), mount.max_lease()), (SYSTEM_LEASE_S, SYSTEM_LEASE_S));
+    }
+
+    #[test]
+    fn of_an_old_row_empty_lists_are_not_shown() {
+        let mut row = serde_json::to_value(mount("sys/", "system")).unwrap();
+        row["lists"] = json!({ "allowed_response_headers": [], "audit_non_hmac_request_keys": ["a"] });
+        let read = decode(row.to_string().as_bytes()).unwrap();
+        let lists = json!({ "audit_non_hmac_request_keys": ["a"], "passthrough_request_headers": ["Accept"] });
+        assert_eq!(json!(read.shown_lists()), lists);
+        row.as_object_mut().unwrap().remove("lists");
+        assert_eq!(decode(row.to_string().as_bytes()).unwrap(), mount("sys/", "system"));
+    }
+
+    #[test]
+    fn a_path_finds_its_mount() {
+        let table = table(&["secret/", "sys/", "team/apps/kv/", "auth/token/"]);
+        for (path, mount, rest) in [
+            ("secret/data/a", "secret/", "data/a"),
+            ("secret/", "secret/", ""),
+            ("secret", "secret/", ""),
+            ("team/apps/kv/x", "team/apps/kv/", "x"),
+            ("auth/token/create", "auth/token/", "create"),
+        ] {
+            let (found, left) = table.resolve(path).unwrap();
+            assert_eq!((found.path.as_str(), left), (mount, rest));
+        }
+        for path in ["secrets/a", "team/apps", "a", "zzz", "secre"] {
+            assert!(table.resolve(path).is_none(), "{path}");
+        }
+        assert!(table.conflict("secret/sub/").is_some());
+        assert!(table.conflict("team/").is_some());
+        assert!(table.conflict("sec/").is_none());
+    }
+}

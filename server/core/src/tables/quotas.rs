@@ -1,0 +1,187 @@
+//! Rate-limit quotas: how many requests one source address may send to a path. Each node counts for itself.
+
+mod limiter;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use keyward_crypto::Keyring;
+use keyward_model::Table;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::{Columns, Draft, Opened};
+use keyward_storage::Reader;
+use serde::{Deserialize, Serialize};
+
+use self::limiter::Limiter;
+pub use self::limiter::Usage;
+use crate::error::Refusal;
+use crate::formats;
+use crate::request::{Face, Request};
+use crate::runtime::app::App;
+use crate::runtime::state::NodeState;
+use crate::runtime::worker::Worker;
+
+/// The row of the settings, in [`Table::Tenants`].
+const ROW: &[u8] = b"quotas";
+/// The format of the data that has quotas.
+const FORMAT: u32 = 4;
+/// Never limited, so that a quota that is too tight can be removed.
+const OWN_PATHS: &str = "sys/quotas/";
+/// Not limited unless the settings say otherwise.
+const EXEMPT: [&str; 5] =
+    ["sys/generate-root/attempt", "sys/generate-root/update", "sys/health", "sys/seal-status", "sys/unseal"];
+
+/// All quotas and what they share.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Settings {
+    /// By name.
+    pub quotas: BTreeMap<String, Quota>,
+    /// Paths that no quota limits.
+    pub exempt: Vec<String>,
+    /// Whether refused requests are recorded in the audit.
+    pub audit: bool,
+    /// Whether answers carry `X-Ratelimit-…` headers.
+    pub headers: bool,
+}
+
+/// One quota.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Quota {
+    /// Empty for all requests, a mount with its slash, a prefix with `*`, or one path.
+    pub path: String,
+    /// Requests per interval.
+    pub rate: f64,
+    /// The interval in seconds.
+    pub interval_s: i64,
+    /// Seconds for which a source that exceeds the rate is refused.
+    pub block_s: i64,
+}
+
+/// The quotas in force, with their counters.
+#[derive(Debug)]
+pub struct Quotas {
+    /// As stored.
+    pub settings: Settings,
+    /// The most specific first.
+    limiters: Vec<Arc<Limiter>>,
+}
+
+impl Settings {
+    /// Changes the settings within a command.
+    ///
+    /// # Errors
+    /// What `change` refuses; a member does not know the format.
+    pub fn edit(draft: &mut Draft<'_>, change: impl FnOnce(&mut Self) -> Result<(), Refusal>) -> Result<(), Refusal> {
+        let before = Self::decode(draft.get(Table::Tenants, ROW)?)?;
+        let mut after = before.clone();
+        change(&mut after)?;
+        if after == before {
+            return Ok(());
+        }
+        formats::demand(draft, FORMAT)?;
+        let body = serde_json::to_vec(&after).map_err(|error| Refusal::internal(error.to_string()))?;
+        Ok(draft.put(Table::Tenants, ROW, Columns::default(), &body)?)
+    }
+
+    fn decode(row: Option<Opened>) -> Result<Self, Refusal> {
+        match row {
+            Some(row) => serde_json::from_slice(row.body.expose()).map_err(|error| Refusal::damaged("quotas", error)),
+            None => Ok(Self {
+                quotas: BTreeMap::new(),
+                exempt: EXEMPT.map(String::from).into(),
+                audit: false,
+                headers: false,
+            }),
+        }
+    }
+}
+
+impl Quotas {
+    /// Reads the quotas. One that is the same as `before` keeps its counters.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn load(keyring: &Keyring, reader: &Reader, before: Option<&Self>) -> Result<Self, Refusal> {
+        let row = reader.row(Table::Tenants, ROW).map_err(storage)?;
+        let settings = Settings::decode(row.map(|row| open(keyring, Table::Tenants, &row)).transpose()?)?;
+        let limiter = |quota: &Quota| {
+            let kept = before.and_then(|before| before.limiters.iter().find(|limiter| limiter.quota == *quota));
+            kept.cloned().unwrap_or_else(|| Arc::new(Limiter::new(quota.clone())))
+        };
+        let mut limiters: Vec<_> = settings.quotas.values().map(limiter).collect();
+        limiters.sort_by_key(|limiter| {
+            (
+                limiter.quota.path.ends_with(['*', '/']) || limiter.quota.path.is_empty(),
+                std::cmp::Reverse(limiter.quota.path.len()),
+            )
+        });
+        Ok(Self { settings, limiters })
+    }
+
+    fn count(&self, request: &Request, path: &str, applies: impl Fn(&Quota) -> bool) -> Option<Usage> {
+        if path.starts_with(OWN_PATHS) || self.settings.exempt.iter().any(|exempt| covers(exempt, path)) {
+            return None;
+        }
+        let limiter =
+            self.limiters.iter().find(|limiter| applies(&limiter.quota) && covers(&limiter.quota.path, path))?;
+        let usage = limiter.count(request.source, request.received);
+        Some(Usage { audit: self.settings.audit, headers: self.settings.headers, ..usage })
+    }
+}
+
+fn covers(pattern: &str, path: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(prefix) => path.starts_with(prefix),
+        None if pattern.is_empty() || pattern.ends_with('/') => path.starts_with(pattern),
+        None => path.trim_end_matches('/') == pattern,
+    }
+}
+
+impl Worker {
+    /// Counts a request as it arrives; `None` if no quota applies. The path of a native request names no mount yet.
+    pub fn count_request(&self, request: &Request) -> Option<Usage> {
+        self.count(request, &request.path, |quota| request.face != Face::Native || quota.path.is_empty())
+    }
+
+    /// Counts a native request against the quota of the path that it stands for.
+    ///
+    /// # Errors
+    /// [`Refusal::TooMany`].
+    pub fn count_call(&self, request: &Request, path: &str) -> Result<(), Refusal> {
+        match self.count(request, path, |quota| !quota.path.is_empty()) {
+            Some(usage) if usage.refused => Err(Refusal::TooMany(usage.reset_s.into())),
+            _ => Ok(()),
+        }
+    }
+
+    fn count(&self, request: &Request, path: &str, applies: impl Fn(&Quota) -> bool) -> Option<Usage> {
+        let generation = Some(self.app.barrier.generations().of(Table::Tenants));
+        let cache = &self.app.state::<QuotaCache>().0;
+        let mut cached = cache.load();
+        if cached.0 != generation {
+            // Without the tables, enforcement refuses everything but status requests.
+            let quotas = Some(Arc::clone(&self.tables().ok()?.quotas)).filter(|quotas| !quotas.limiters.is_empty());
+            let loaded = Arc::new((generation, quotas));
+            cache.store(Arc::clone(&loaded));
+            cached = Guard::from_inner(loaded);
+        }
+        let usage = cached.1.as_ref()?.count(request, path, applies)?;
+        if usage.refused {
+            self.app.gate.refused.rate.note();
+        }
+        Some(usage)
+    }
+}
+
+/// The quotas, if there are any, with their generation: a request costs one comparison where there are none.
+#[derive(Default)]
+struct QuotaCache(ArcSwap<(Option<u64>, Option<Arc<Quotas>>)>);
+
+impl NodeState for QuotaCache {
+    fn new(_: &App) -> Self {
+        Self::default()
+    }
+}

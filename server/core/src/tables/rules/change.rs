@@ -1,0 +1,180 @@
+//! The next version of the rules.
+
+use std::collections::BTreeMap;
+
+use keyward_model::Table;
+use keyward_state::Draft;
+use sha2::{Digest as _, Sha256};
+
+use super::active::Active;
+use super::rows::{self, Changed, Origin, Place, Rows, Standing, Text, Version};
+use super::{CHANGES_MAX, DOCUMENTS_MAX, FORMAT};
+use crate::audit::record::Hashes;
+use crate::error::{Problem, Refusal};
+use crate::formats;
+
+/// What becomes of a document.
+#[derive(Clone, Debug)]
+pub enum Edit {
+    /// It gets this text.
+    Write(Text),
+    /// It gets a text that it had before.
+    Restore(Place),
+    /// It goes.
+    Remove,
+}
+
+/// Who makes a version, and from what.
+#[derive(Clone, Debug)]
+pub struct Maker {
+    /// The name of who puts it in force.
+    pub by: String,
+    /// Where it comes from.
+    pub origin: Origin,
+    /// Why, if that was said.
+    pub reason: Option<String>,
+}
+
+/// Puts the version after `base` in force, in which these documents are changed. An edit that changes nothing is left out.
+///
+/// # Errors
+/// `POLICY_VERSION_CONFLICT`: `base` is not in force any more. Too many documents. Some member runs a release without rules.
+pub fn apply(
+    draft: &mut Draft<'_>,
+    base: u64,
+    edits: &BTreeMap<String, Edit>,
+    maker: &Maker,
+) -> Result<Version, Refusal> {
+    formats::demand(draft, FORMAT)?;
+    let mut head = rows::head(draft)?;
+    if head.version != base {
+        return Err(Refusal::Problem(Problem::POLICY_VERSION_CONFLICT));
+    }
+    head.version += 1;
+    let mut changes = Vec::new();
+    for (name, edit) in edits {
+        let key = rows::key_of_document(draft.keyring(), name);
+        let before = rows::get::<Standing>(draft, &key)?.map(|standing| standing.place);
+        let at = u32::try_from(changes.len()).unwrap_or(u32::MAX);
+        let after = match edit {
+            Edit::Remove => None,
+            Edit::Restore(place) => Some(place.clone()),
+            Edit::Write(text) if before.as_ref().is_some_and(|before| before.sha256 == hash(text)) => before.clone(),
+            Edit::Write(text) => Some(Place { version: head.version, at, sha256: hash(text) }),
+        };
+        if before == after {
+            continue;
+        }
+        match &after {
+            None => draft.remove(Table::PolicySets, &key)?,
+            Some(place) => {
+                if let Edit::Write(text) = edit {
+                    rows::put(draft, &rows::key_of_text(place), text, None)?;
+                }
+                rows::put(draft, &key, &Standing { name: name.clone(), place: place.clone() }, None)?;
+            }
+        }
+        head.documents = head.documents + usize::from(before.is_none()) - usize::from(after.is_none());
+        changes.push(Changed { name: name.clone(), before, after });
+    }
+    if changes.is_empty()
+        && let Some(standing) = rows::version(draft, base)?
+    {
+        return Ok(standing);
+    }
+    if head.documents > DOCUMENTS_MAX {
+        return Err(Refusal::explained(Problem::POLICY_INVALID, "there would be more than 20000 documents"));
+    }
+    let Maker { by, origin, reason } = maker.clone();
+    let version = Version { number: head.version, at: draft.now(), by, origin, reason, changes };
+    rows::put(draft, &rows::key_of_version(version.number), &version, None)?;
+    rows::put(draft, rows::HEAD, &head, None)?;
+    Ok(version)
+}
+
+/// What has to be changed so that the documents of version `from` are those of version `to` again.
+///
+/// # Errors
+/// `None` of the versions in between may be missing; a row cannot be read.
+pub fn back(rows: &mut impl Rows, from: u64, to: u64) -> Result<BTreeMap<String, Edit>, Refusal> {
+    let mut edits = BTreeMap::new();
+    for number in (to + 1..=from).rev() {
+        let version =
+            rows::version(rows, number)?.ok_or_else(|| Refusal::internal("a version of the rules is gone"))?;
+        for Changed { name, before, .. } in version.changes {
+            edits.insert(name, before.map_or(Edit::Remove, Edit::Restore));
+        }
+    }
+    Ok(edits)
+}
+
+/// Checks the names of documents that are to be changed, and how many they are.
+///
+/// # Errors
+/// [`Problem::INVALID_FIELD`]
+pub fn check<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> Result<(), Refusal> {
+    let invalid = |text| Err(Refusal::explained(Problem::INVALID_FIELD, text));
+    if names.len() == 0 || names.len() > CHANGES_MAX {
+        return invalid("`changes` must have 1 to 1000 documents");
+    }
+    let mut seen = std::collections::BTreeSet::new();
+    for name in names {
+        if !is_name(name) {
+            return invalid(
+                "the name of a document is 1 to 64 of a-z, 0-9, `.`, `_` and `-`, and begins with a letter or digit",
+            );
+        }
+        if !seen.insert(name) {
+            return invalid("`changes` names a document twice");
+        }
+    }
+    Ok(())
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=64).contains(&name.len())
+        && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-'))
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+}
+
+impl Version {
+    /// The hashes of what it changed.
+    pub fn hashes(&self) -> Hashes {
+        let of = |side: fn(&Changed) -> Option<&Place>| {
+            let texts = self.changes.iter().filter_map(|changed| Some((&*changed.name, &*side(changed)?.sha256)));
+            sum(texts, self.changes.len())
+        };
+        Hashes { before: of(|changed| changed.before.as_ref()), after: of(|changed| changed.after.as_ref()) }
+    }
+}
+
+impl Hashes {
+    /// Of a change that is not made yet.
+    pub fn of(edits: &BTreeMap<String, Edit>, base: &Active) -> Self {
+        let before = edits.keys().filter_map(|name| Some((&**name, &*base.documents.get(name)?.place.sha256)));
+        let after: Vec<_> = edits
+            .iter()
+            .filter_map(|(name, edit)| match edit {
+                Edit::Write(text) => Some((&**name, hash(text))),
+                Edit::Restore(place) => Some((&**name, place.sha256.clone())),
+                Edit::Remove => None,
+            })
+            .collect();
+        let after = after.iter().map(|(name, hash)| (*name, &**hash));
+        Self { before: sum(before, edits.len()), after: sum(after, edits.len()) }
+    }
+}
+
+/// SHA-256 of a text, in hex.
+pub fn hash(text: &Text) -> String {
+    hex::encode(Sha256::digest(text.document.text.as_bytes()))
+}
+
+/// The hash of `texts`, given by name and hash, of a change of `count` documents.
+fn sum<'a>(mut texts: impl Iterator<Item = (&'a str, &'a str)>, count: usize) -> Option<[u8; 32]> {
+    if count == 1 {
+        return texts.next().and_then(|(_, hash)| hex::decode(hash).ok()?.try_into().ok());
+    }
+    let lines: String = texts.map(|(name, hash)| format!("{hash}  {name}\n")).collect();
+    (!lines.is_empty()).then(|| Sha256::digest(lines.as_bytes()).into())
+}

@@ -1,0 +1,98 @@
+//! Changes that wait to be put in force.
+
+use keyward_cedar::Document;
+use keyward_model::event::Ulid;
+use keyward_model::{Table, Timestamp};
+use keyward_state::Draft;
+use serde::{Deserialize, Serialize};
+
+use super::rows::{self, DRAFTS, Rows};
+use super::{FORMAT, change};
+use crate::error::{Problem, Refusal};
+use crate::formats;
+
+/// Most drafts at once.
+const DRAFTS_MAX: usize = 100;
+/// Seconds that a draft waits before it may be dropped for a new one.
+const WAITS_S: i64 = 7 * 86_400;
+/// What ids of drafts begin with.
+const PREFIX: &str = "pd_";
+
+/// A draft.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Proposal {
+    /// `pd_…`
+    pub id: String,
+    /// The version that it was written for.
+    pub base_version: u64,
+    /// When it was made.
+    pub created: Timestamp,
+    /// The name of who made it.
+    pub by: String,
+    /// What it changes.
+    pub changes: Vec<Wanted>,
+}
+
+/// What is wanted of a document.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Wanted {
+    /// This text.
+    Write(Document),
+    /// That the one with this name goes.
+    Remove(String),
+}
+
+impl Wanted {
+    /// The document's name.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Write(document) => &document.name,
+            Self::Remove(name) => name,
+        }
+    }
+}
+
+/// Keeps a draft. The oldest of those that nobody touched for a week make room for it.
+///
+/// # Errors
+/// There are too many. Some member runs a release without rules.
+pub fn add(draft: &mut Draft<'_>, base_version: u64, by: &str, changes: Vec<Wanted>) -> Result<Proposal, Refusal> {
+    formats::demand(draft, FORMAT)?;
+    change::check(changes.iter().map(Wanted::name))?;
+    let keys = draft.keys_below(Table::PolicySets, DRAFTS, None, DRAFTS_MAX)?;
+    if keys.len() == DRAFTS_MAX {
+        let oldest = keys.first().map(|key| rows::get::<Proposal>(draft, key)).transpose()?.flatten();
+        match oldest.filter(|oldest| oldest.created.plus_seconds(WAITS_S) < draft.now()) {
+            Some(oldest) => remove(draft, &oldest.id)?,
+            None => return Err(Refusal::explained(Problem::INVALID_FIELD, "100 drafts wait already: withdraw some")),
+        }
+    }
+    let id = Ulid::new(draft.now(), draft.entropy()).text();
+    let id = format!("{PREFIX}{}", String::from_utf8_lossy(&id));
+    let proposal = Proposal { id, base_version, created: draft.now(), by: by.to_owned(), changes };
+    rows::put(draft, &key(&proposal.id), &proposal, None)?;
+    Ok(proposal)
+}
+
+/// The draft with this id.
+///
+/// # Errors
+/// There is none; the row cannot be read.
+pub fn find(rows: &mut impl Rows, id: &str) -> Result<Proposal, Refusal> {
+    let well_formed = id.starts_with(PREFIX) && id.len() == PREFIX.len() + 26;
+    let found = if well_formed { rows::get(rows, &key(id))? } else { None };
+    found.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))
+}
+
+/// Takes a draft away.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn remove(draft: &mut Draft<'_>, id: &str) -> Result<(), Refusal> {
+    Ok(draft.remove(Table::PolicySets, &key(id))?)
+}
+
+fn key(id: &str) -> Vec<u8> {
+    [DRAFTS.as_slice(), id.as_bytes()].concat()
+}

@@ -1,0 +1,93 @@
+//! Rules name secrets by their URIs, which begin with the scheme of the mount. A rule with another scheme is about no secret, and
+//! what it forbids would be allowed: neither such a rule is put in force, nor a mount that makes one of it.
+
+use super::active::Active;
+use super::rows::{self, Seen, Text};
+use crate::error::Refusal;
+
+/// A URI in a document whose scheme is not that of its mount.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Misnamed {
+    /// Where it stands in the text, in bytes; `None` where a short name means it.
+    pub at: Option<usize>,
+    /// The mount.
+    pub mount: String,
+    /// The scheme that it names.
+    pub named: String,
+    /// The scheme of the mount.
+    pub own: String,
+}
+
+/// The first such URI in a document. `scheme_of` tells the scheme of a mount, if there is one of this name.
+pub fn misnamed(text: &Text, scheme_of: &dyn Fn(&str) -> Option<String>) -> Option<Misnamed> {
+    let differs = |at, mount: &str, named: &str| {
+        let own = scheme_of(mount).filter(|own| own != named)?;
+        Some(Misnamed { at, mount: mount.to_owned(), named: named.to_owned(), own })
+    };
+    let by_short_name = || text.mounts.iter().find_map(|(mount, scheme)| differs(None, mount, scheme));
+    uris(&text.document.text).find_map(|(at, scheme, mount)| differs(Some(at), mount, scheme)).or_else(by_short_name)
+}
+
+/// The URIs in a text: where each begins, its scheme and its mount.
+fn uris(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
+    let is_scheme = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '+';
+    text.match_indices("://").filter_map(move |(end, _)| {
+        let (before, after) = (text.get(..end)?, text.get(end + 3..)?);
+        let scheme = before.get(before.trim_end_matches(is_scheme).len()..)?;
+        let mount = after.split(['/', '"', '*']).next()?;
+        (!scheme.is_empty() && !mount.is_empty()).then_some((end - scheme.len(), scheme, mount))
+    })
+}
+
+impl Active {
+    /// Makes sure that a mount can have this scheme: no document in force names its secrets by another one.
+    ///
+    /// # Errors
+    /// One does; or a row cannot be read.
+    pub fn check_scheme(&self, seen: &mut Seen<'_>, mount: &str, scheme: &str) -> Result<(), Refusal> {
+        let scheme_of = |name: &str| (name == mount).then(|| scheme.to_owned());
+        for (name, document) in &self.documents {
+            if let Some(Misnamed { named, .. }) = misnamed(&rows::text(seen, &document.place)?, &scheme_of) {
+                return Err(Refusal::malformed(format!(
+                    "the rules in `{name}` name secrets of {mount}/ as {named}://{mount}/, and this mount's are {scheme}://{mount}/: \
+                     they would not hold any more; change or remove that document first"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use keyward_cedar::{Document, Language};
+
+    use super::*;
+
+    #[test]
+    fn a_scheme_that_is_not_the_mounts_is_found() {
+        let scheme_of = |mount: &str| match mount {
+            "secret" => Some("keyward+kv2".to_owned()),
+            "legacy" => Some("openbao+kv2".to_owned()),
+            _ => None,
+        };
+        let found = |text: &str, mounts: &[(&str, &str)]| {
+            let mounts: BTreeMap<_, _> = mounts.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
+            let document = Document { name: "test".to_owned(), language: Language::Cedar, text: text.to_owned() };
+            misnamed(&Text { document, mounts }, &scheme_of)
+                .map(|found| (found.at, found.mount, found.named, found.own))
+        };
+        let wrong = |at| Some((at, "legacy".to_owned(), "keyward+kv2".to_owned(), "openbao+kv2".to_owned()));
+        assert_eq!(found("resource in Keyward::Folder::\"default|keyward+kv2://legacy/a\"", &[]), wrong(Some(38)));
+        assert_eq!(found("[\"legacy/a\"]", &[("legacy", "keyward+kv2")]), wrong(None));
+        for (text, mounts) in [
+            ("\"openbao+kv2://legacy/a\" \"keyward+kv2://secret/*\" \"keyward+kv2://none/\"", &[][..]),
+            ("https://legacy.example/ :// x:// ://legacy/", &[]),
+            ("[\"legacy/a\"]", &[("legacy", "openbao+kv2")]),
+        ] {
+            assert_eq!(found(text, mounts), None, "{text}");
+        }
+    }
+}

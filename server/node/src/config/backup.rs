@@ -1,0 +1,76 @@
+//! The section `[backup]`: where scheduled backups go, how often, and how many stay.
+
+use std::path::{self, Path, PathBuf};
+
+use keyward_providers::outbound::Address;
+use serde::{Deserialize, Serialize};
+
+use crate::config::Location;
+
+/// The longest interval: a week.
+const INTERVAL_S_MAX: u32 = 604_800;
+/// The largest value of `keep` and `keep_daily`.
+const KEEP_MAX: usize = 10_000;
+
+/// Scheduled backups.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Backup {
+    /// A folder, or `s3://bucket/prefix`. Without one there is no schedule.
+    pub destination: Option<Location>,
+    /// The length of a period, which has one backup.
+    pub interval_s: u32,
+    /// How many of the newest backups stay; 0 = all.
+    pub keep: usize,
+    /// For how many days the last backup of the day stays, too.
+    pub keep_daily: usize,
+    /// The URL of an S3-compatible store; default Amazon S3.
+    pub s3_endpoint: Option<String>,
+    /// The region of the bucket.
+    pub s3_region: Option<String>,
+    /// The access key, in the format of `~/.aws/credentials`.
+    pub s3_credentials_file: Option<PathBuf>,
+    /// PEM file with the certificate authority of the store.
+    pub s3_ca_file: Option<PathBuf>,
+}
+
+impl Default for Backup {
+    fn default() -> Self {
+        Self {
+            destination: None,
+            interval_s: 3600,
+            keep: 48,
+            keep_daily: 0,
+            s3_endpoint: None,
+            s3_region: None,
+            s3_credentials_file: None,
+            s3_ca_file: None,
+        }
+    }
+}
+
+impl Backup {
+    /// A destination that is unavailable is no error here: the server must start without it.
+    pub(super) fn check(&self, data: &Path) -> Result<(), String> {
+        if !(1..=INTERVAL_S_MAX).contains(&self.interval_s) {
+            return Err(format!("backup.interval_s must be from 1 to {INTERVAL_S_MAX}"));
+        }
+        for (name, count) in [("keep", self.keep), ("keep_daily", self.keep_daily)] {
+            if count > KEEP_MAX {
+                return Err(format!("backup.{name} must be at most {KEEP_MAX}"));
+            }
+        }
+        if let Some(endpoint) = &self.s3_endpoint {
+            Address::parse(endpoint, false).map_err(|why| format!("backup.s3_endpoint cannot be used: {why}"))?;
+        }
+        match &self.destination {
+            None if *self != Self::default() => {
+                Err("backup.destination is missing: without it, the other settings of [backup] have no effect".into())
+            }
+            Some(Location::Folder(folder)) if path::absolute(data).is_ok_and(|data| folder.starts_with(data)) => {
+                Err("backup.destination is inside the data folder, and would be lost with it".into())
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The log: one line per event on standard error, for people. It is not the audit.
+//!
+//! `KEYWARD_LOG` sets what is shown, in the usual form (`info`, `keyward_server=debug`). Values, tokens and paths are
+//! never among the fields. Of openraft only errors are shown: it warns of every heartbeat that a dead node does not answer.
+
+use std::io::{IsTerminal, stderr};
+
+use tracing_subscriber::EnvFilter;
+
+/// Starts logging. A second call changes nothing.
+pub fn start() {
+    start_at("info");
+}
+
+/// The same with this filter in place of `info`, unless the variable is set.
+pub fn start_at(level: &str) {
+    let said = std::env::var(VARIABLE).unwrap_or_default();
+    let wanted = EnvFilter::try_new(if said.is_empty() { SHOWN.replacen("info", level, 1) } else { with_parts(&said) });
+    let refused = wanted.as_ref().err().map(ToString::to_string);
+    let filter = wanted.unwrap_or_else(|_| EnvFilter::new(SHOWN));
+    // A file or the system's journal wants no escape codes, and a person may want none either (no-color.org).
+    let coloured = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|said| said.is_empty());
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(stderr);
+    drop(log.with_ansi(coloured).with_target(false).try_init());
+    if let Some(why) = refused {
+        tracing::warn!(
+            "{VARIABLE} is not taken ({why}): it is `warn`, `info`, `debug`, or like `info,keyward_server=debug`"
+        );
+    }
+}
+
+
+/// The crates that the server is made of, apart from `keyward_server` itself.
+const SERVER_PARTS: [&str; 8] = ["state", "node", "peers", "core", "secrets", "auth", "cluster", "backup"];
+
+/// Extends a filter that names the server to the crates it is made of, since users need not know how the code is divided.
+/// `keyward_server::peers` means `keyward_peers`, and `keyward_providers` includes the HTTP client.
+fn with_parts(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for directive in filter.split(',').map(str::trim) {
+        if let Some(rest) = directive.strip_prefix("keyward_server::") {
+            directives.extend(SERVER_PARTS.iter().any(|part| rest.starts_with(part)).then(|| format!("keyward_{rest}")));
+        } else if let Some(rest) = directive.strip_prefix("keyward_server") {
+            directives.extend(SERVER_PARTS.map(|part| format!("keyward_{part}{rest}")));
+        } else if let Some(rest) = directive.strip_prefix("keyward_providers") {
+            directives.push(format!("keyward_outbound{}", rest.trim_start_matches("::outbound")));
+        }
+    }
+    // Of two directives for one target the last one counts.
+    directives.push(filter.to_owned());
+    directives.join(",")
+}
+
+const VARIABLE: &str = "KEYWARD_LOG";
+
+/// `raft_inner` says as an error that the node stopped, at each orderly stop; why a node stops is said by the server.
+const SHOWN: &str = "info,openraft=error,openraft::raft::raft_inner=off";
+
+#[cfg(test)]
+mod tests {
+    use tracing::level_filters::LevelFilter;
+    use tracing_subscriber::layer::SubscriberExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_filter_for_the_server_covers_its_crates() {
+        assert_eq!(with_parts("info"), "info");
+        assert_eq!(with_parts("keyward_server::peers=debug"), "keyward_peers=debug,keyward_server::peers=debug");
+        let filter = EnvFilter::new(with_parts("warn,keyward_server=debug,keyward_auth=error"));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
+            assert!(tracing::enabled!(target: "keyward_state::barrier", tracing::Level::DEBUG));
+            assert!(tracing::enabled!(target: "keyward_cluster::members", tracing::Level::DEBUG));
+            assert!(!tracing::enabled!(target: "keyward_auth::jwt", tracing::Level::WARN));
+            assert!(!tracing::enabled!(target: "keyward_raft::log", tracing::Level::INFO));
+        });
+    }
+
+
+    #[test]
+    fn a_stop_is_no_error() {
+        let log = tracing_subscriber::registry().with(EnvFilter::new(SHOWN));
+        tracing::subscriber::with_default(log, || {
+            assert!(!tracing::enabled!(target: "openraft::raft::raft_inner", tracing::Level::ERROR));
+            assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
+            assert!(!tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::WARN));
+            assert_eq!(LevelFilter::current(), LevelFilter::INFO);
+        });
+    }
+}

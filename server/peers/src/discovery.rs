@@ -1,0 +1,264 @@
+//! Nodes that `cluster.peers` lists tell each other how they stand, members or not.
+//!
+//! One exchange, between holders of the cluster's secret: the node that was dialled says its [`Standing`], and the other may
+//! answer with a join token. What follows from a standing is decided in `cluster::founding` and `cluster::invitation`.
+
+pub(crate) mod tls;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use keyward_model::SecretBytes;
+use keyward_node::config::Config;
+use keyward_node::{files, key_file};
+use rustls_pki_types::ServerName;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, watch};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::server::StartHandshake;
+
+use super::node::ClusterError;
+use super::{pending, waiting, wire};
+
+/// Time for a peer's name to resolve, and for the peer to say how it stands.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for the whole exchange on the side that was dialled: the other may write to the log in between.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// This node among those that its configuration lists.
+pub struct Discovery {
+    address: String,
+    peers: BTreeSet<String>,
+    tls: tls::Configs,
+    stage: Mutex<Stage>,
+    report: Mutex<Option<String>>,
+    invitation: Mutex<Option<SecretBytes>>,
+    invited: Notify,
+    joined: watch::Sender<bool>,
+    /// A node either claims the right to be initialised or joins, never both at once.
+    pub turn: tokio::sync::Mutex<()>,
+}
+
+/// How far a node is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// It has nothing, and waits.
+    Empty,
+    /// It has nothing, and asks its peers whether it may be initialised.
+    Claiming,
+    /// It asked a cluster to let it in.
+    Joining,
+    /// It is not initialised, and only it may be.
+    Founding,
+    /// It is initialised, or a member.
+    Member,
+}
+
+/// What a node says of itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Standing {
+    /// Its own entry in `cluster.peers`.
+    pub address: String,
+    /// All entries.
+    pub peers: BTreeSet<String>,
+    /// The number that Raft knows it by, or will.
+    pub number: u64,
+    pub stage: Stage,
+    /// Whether a leader is known to it and, if it leads itself, unsealed.
+    pub is_led: bool,
+}
+
+/// A peer that said how it stands, and still listens.
+pub(crate) struct Peer {
+    pub standing: Standing,
+    stream: TlsStream<TcpStream>,
+}
+
+impl Discovery {
+    /// That of a node with `cluster.peers`; `None` for any other.
+    ///
+    /// # Errors
+    /// The node is not among its peers, or the secret cannot be read.
+    pub fn of(config: &Config) -> Result<Option<Self>, ClusterError> {
+        let Some(path) = &config.cluster.secret_file else { return Ok(None) };
+        let peers: BTreeSet<_> = config.cluster.peers.iter().cloned().collect();
+        let Some(address) = config.cluster.advertise.clone().filter(|address| peers.contains(address)) else {
+            return Err(ClusterError::Content(format!(
+                "cluster.peers does not list this node ({}): set --advertise or cluster.advertise to its entry, or add one",
+                config.cluster.advertise.as_deref().unwrap_or("it advertises no address")
+            )));
+        };
+        let unusable = |why: &dyn std::fmt::Display| {
+            ClusterError::Content(format!(
+                "{}: cluster.secret_file cannot be used: {why}\n\
+                 all peers need the same file, made once by: head -c 32 /dev/urandom | base64",
+                path.display()
+            ))
+        };
+        let secret = match key_file::read(path) {
+            Ok(Some(secret)) => secret,
+            Ok(None) => return Err(unusable(&"it is missing")),
+            Err(key_file::KeyFileError::File { source, .. }) => return Err(unusable(&source)),
+            Err(key_file::KeyFileError::Seal(_)) => return Err(unusable(&"it is not 32 bytes in base64")),
+        };
+        if let Some(doubt) = files::open_to_others(path) {
+            tracing::error!("{doubt}");
+        }
+        let stage = match (waiting::is_marked(&config.data), pending::is_kept(&config.data)) {
+            (false, _) => Stage::Founding,
+            (true, false) => Stage::Empty,
+            (true, true) => Stage::Joining,
+        };
+        Ok(Some(Self {
+            address,
+            peers,
+            tls: tls::Configs::of(&secret).map_err(|error| unusable(&error))?,
+            stage: Mutex::new(stage),
+            report: Mutex::default(),
+            invitation: Mutex::default(),
+            invited: Notify::new(),
+            joined: watch::Sender::new(false),
+            turn: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    /// This node's entry in the list.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The entries of the others.
+    pub fn others(&self) -> impl Iterator<Item = &str> {
+        self.peers.iter().map(String::as_str).filter(|peer| *peer != self.address)
+    }
+
+    /// Whether a peer has the same list.
+    pub fn agrees_with(&self, standing: &Standing) -> bool {
+        self.peers == standing.peers
+    }
+
+    /// How far this node is. Never [`Stage::Member`]: only the state tells that from [`Stage::Founding`].
+    pub fn stage(&self) -> Stage {
+        *self.stage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn set_stage(&self, stage: Stage) {
+        *self.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
+    }
+
+    /// Whether this node has nothing yet, and would join a cluster.
+    pub fn waits(&self) -> bool {
+        self.stage().waits()
+    }
+
+    /// What a node that waits is waiting for, for its operator.
+    pub fn report(&self) -> Option<String> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| self.waits())
+    }
+
+    /// Notes what the node waits for, and logs it if it is new.
+    pub fn note(&self, text: String) {
+        let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        if report.as_ref() != Some(&text) {
+            tracing::info!("this node waits: {text}");
+            *report = Some(text);
+        }
+    }
+
+    /// Comes back with the next join token that a leader brings.
+    pub async fn invitation(&self) -> SecretBytes {
+        loop {
+            if let Some(token) = self.invitation.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                return token;
+            }
+            self.invited.notified().await;
+        }
+    }
+
+    /// Turns true when the node was let in: it has to be started again to be that member.
+    pub fn joined(&self) -> watch::Receiver<bool> {
+        self.joined.subscribe()
+    }
+
+    pub fn note_joined(&self) {
+        self.joined.send_replace(true);
+    }
+
+    /// Asks the peer at `address` how it stands.
+    ///
+    /// # Errors
+    /// In words: it does not answer, lacks the secret, or is another node, as where a name leads to an old address.
+    pub async fn ask(&self, address: &str) -> Result<Peer, String> {
+        let asking = async {
+            let name = ServerName::try_from(tls::NAME).map_err(io::Error::other)?;
+            let stream = TcpStream::connect(address).await?;
+            let mut stream = TlsConnector::from(Arc::clone(&self.tls.client)).connect(name, stream).await?;
+            let standing: Standing = wire::decode(&wire::receive(&mut stream).await?)?;
+            Ok::<_, io::Error>(Peer { standing, stream })
+        };
+        let is_tls = |error: &io::Error| error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
+        match tokio::time::timeout(ASK_TIMEOUT, asking).await {
+            Ok(Ok(peer)) if peer.standing.address == address => Ok(peer),
+            Ok(Ok(peer)) => Err(format!("{address} leads to another node, {:?}", peer.standing.address)),
+            Ok(Err(error)) if is_tls(&error) => Err(format!("{address} does not have the same cluster.secret_file")),
+            Ok(Err(error)) => Err(format!("{address} does not answer ({error})")),
+            Err(_) => Err(format!("{address} does not answer in time")),
+        }
+    }
+
+    /// Tells a holder of the secret how this node stands, and takes its join token if it brings one.
+    ///
+    /// # Errors
+    /// It lacks the secret, or the connection ended.
+    pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        handshake: StartHandshake<S>,
+        number: u64,
+        (is_member, is_led): (bool, bool),
+    ) -> io::Result<()> {
+        let exchange = async {
+            let mut stream = handshake.into_stream(Arc::clone(&self.tls.server)).await?;
+            let stage = if is_member { Stage::Member } else { self.stage() };
+            let standing = Standing { address: self.address.clone(), peers: self.peers.clone(), number, stage, is_led };
+            wire::send(&mut stream, &wire::encode(&standing)?).await?;
+            if stage.waits()
+                && let Ok(token) = wire::receive(&mut stream).await
+            {
+                *self.invitation.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
+                self.invited.notify_one();
+            }
+            Ok(())
+        };
+        tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+}
+
+impl Stage {
+    /// Whether a node at this stage takes a join token.
+    pub fn waits(self) -> bool {
+        matches!(self, Self::Empty | Self::Claiming | Self::Joining)
+    }
+}
+
+impl Peer {
+    /// Hands it the text of a join token.
+    ///
+    /// # Errors
+    /// The connection ended.
+    pub async fn invite(mut self, token: &SecretBytes) -> io::Result<()> {
+        let sending = wire::send(&mut self.stream, token);
+        tokio::time::timeout(ASK_TIMEOUT, sending).await.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+}
+
+impl std::fmt::Debug for Discovery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Discovery").field("address", &self.address).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,111 @@
+//! A thread's link to the node that leads.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use keyward_wire::answer::Body;
+use tokio::time::{Instant, timeout};
+
+use crate::dialer::dial;
+use crate::tls::{Lane, Trust};
+
+/// Time for reaching the leader, and the pause after that did not work.
+const DIAL_MAX: Duration = Duration::from_secs(1);
+const DIAL_AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// How long a link to the leader may be silent before it is asked whether it lives, and how long it may take to say so.
+const LINK_SILENCE: Duration = Duration::from_secs(1);
+/// Bytes that may be under way on one link, and for one request on it.
+pub const LINK_WINDOW_BYTES: u32 = 8 << 20;
+pub const REQUEST_WINDOW_BYTES: u32 = 1 << 20;
+
+/// Sends requests over a link.
+pub type Sender = SendRequest<Body>;
+
+/// The link, opened when it is needed.
+#[derive(Default)]
+pub struct LeaderLink {
+    link: RefCell<Option<Link>>,
+    dialing: tokio::sync::Mutex<()>,
+    /// The leader that could not be reached last, and when.
+    failed: Cell<Option<(u64, Instant)>>,
+}
+
+struct Link {
+    leader: u64,
+    sender: Sender,
+}
+
+impl LeaderLink {
+    /// The link to `leader`, which is at `place`; `None` if it cannot be reached or does not lead any more.
+    pub async fn to(
+        &self,
+        leader: u64,
+        leads: impl Fn() -> bool,
+        place: impl FnOnce() -> Option<(Arc<Trust>, String)>,
+    ) -> Option<Sender> {
+        if let Some(sender) = self.open(leader) {
+            return Some(sender);
+        }
+        let _turn = self.dialing.lock().await;
+        if let Some(sender) = self.open(leader) {
+            return Some(sender);
+        }
+        // Whoever waited meanwhile need not find out anew that nobody is there, or that another one leads.
+        let failed_lately = |(node, at): (u64, Instant)| node == leader && at.elapsed() < DIAL_AGAIN_AFTER;
+        if !leads() || self.failed.get().is_some_and(failed_lately) {
+            return None;
+        }
+        let (trust, address) = place()?;
+        let dialled = timeout(DIAL_MAX, dial(&trust, Lane::Api, leader, &address)).await;
+        let stream = match dialled.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
+            Ok(stream) => stream,
+            Err(error) => {
+                tracing::debug!(leader, error = %error, "the leader cannot be reached");
+                self.failed.set(Some((leader, Instant::now())));
+                return None;
+            }
+        };
+        let mut builder = http2::Builder::new(LocalExecutor);
+        builder
+            .timer(TokioTimer::new())
+            .keep_alive_interval(LINK_SILENCE)
+            .keep_alive_timeout(LINK_SILENCE)
+            .initial_connection_window_size(LINK_WINDOW_BYTES)
+            .initial_stream_window_size(REQUEST_WINDOW_BYTES);
+        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.ok()?;
+        drop(tokio::task::spawn_local(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(error = %error, "the link to the leader ended");
+            }
+        }));
+        *self.link.borrow_mut() = Some(Link { leader, sender: sender.clone() });
+        Some(sender)
+    }
+
+    fn open(&self, leader: u64) -> Option<Sender> {
+        let link = self.link.borrow();
+        link.as_ref().filter(|link| link.leader == leader && !link.sender.is_closed()).map(|link| link.sender.clone())
+    }
+}
+
+impl std::fmt::Debug for LeaderLink {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LeaderLink").finish_non_exhaustive()
+    }
+}
+
+/// Runs hyper's tasks on the worker's own thread.
+#[derive(Debug, Clone, Copy)]
+pub struct LocalExecutor;
+
+impl<F> hyper::rt::Executor<F> for LocalExecutor
+where
+    F: Future<Output = ()> + 'static,
+{
+    fn execute(&self, future: F) {
+        drop(tokio::task::spawn_local(future));
+    }
+}

@@ -1,0 +1,102 @@
+//! Cubbyhole: entries that only the token that wrote them can see, and that go with it.
+
+use keyward_core::authorization::secret::{Change, Read};
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::TokenKind;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Told};
+use keyward_core::pipeline::wrapping;
+use keyward_core::tables::engine::Stands;
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+use keyward_wire::answer::Answer;
+
+use super::{kv1, kv2};
+use crate::store::SecretStore;
+
+/// The private entries of each token.
+pub static ENGINE: Engine =
+    Engine { kind: "cubbyhole", stands: Stands::Fixed("cubbyhole/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+
+const ENDPOINTS: &[Endpoint] = &[
+    // As old clients unwrap: it takes the answer out.
+    Endpoint {
+        name: "cubbyhole.unwrap",
+        at: "response",
+        verbs: &[Operation::Read],
+        told: Told::new(EventKind::SecretPermit, "read", "cubbyhole"),
+        act: Act::Later(|context, path| Box::pin(response(context, path))),
+        ..Endpoint::WRITE
+    },
+    Endpoint {
+        name: "cubbyhole.read",
+        at: "**",
+        told: Told::new(EventKind::SecretPermit, "read", "cubbyhole"),
+        act: Act::Now(read),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "cubbyhole.list",
+        at: "**",
+        verbs: &[Operation::List],
+        told: Told::new(EventKind::Listed, "list", "cubbyhole"),
+        act: Act::Later(|context, _| Box::pin(list(context))),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "cubbyhole.write",
+        at: "**",
+        told: Told::new(EventKind::VersionCreated, "write", "cubbyhole"),
+        exists: Some(kv1::EXISTS),
+        act: Act::Later(|context, path| Box::pin(write(context, path))),
+        ..Endpoint::WRITE
+    },
+    Endpoint {
+        name: "cubbyhole.delete",
+        at: "**",
+        verbs: &[Operation::Delete],
+        told: Told::new(EventKind::SecretDeleted, "delete", "cubbyhole"),
+        act: Act::Later(|context, path| Box::pin(delete(context, path))),
+        ..Endpoint::WRITE
+    },
+];
+
+fn check_token(context: &Context<'_>) -> Result<(), Refusal> {
+    if context.session()?.token.kind == TokenKind::Batch {
+        return Err(Refusal::malformed("cubbyhole operations are only supported by 'service' type tokens"));
+    }
+    Ok(())
+}
+
+fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    check_token(context)?;
+    if path.is_empty() {
+        return Err(Refusal::MalformedList("missing path".into()));
+    }
+    let value = SecretStore::read_entry(&context.authorization::<Read>()?)?;
+    Ok(context.with_parameter_warnings(Answer::json(value.expose().clone()), &kv1::FIELDS))
+}
+
+async fn response(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    if wrapping::is_wrapping(context) { wrapping::old_way(context).await } else { read(context, "response") }
+}
+
+async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    check_token(context)?;
+    match context.authorization::<Change>() {
+        // Vault words these as errors of the handler.
+        Err(Refusal::Malformed(why)) => Err(Refusal::MalformedList(why)),
+        Ok(_) if path.is_empty() => Err(Refusal::MalformedList("missing path".into())),
+        authorization => kv2::apply(context, &authorization?).await,
+    }
+}
+
+async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    check_token(context)?;
+    kv1::list(context).await
+}
+
+async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    check_token(context)?;
+    kv1::delete(context, path).await
+}

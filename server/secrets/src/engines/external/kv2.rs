@@ -1,0 +1,298 @@
+//! The paths of KV version 2, answered by whoever keeps the secrets.
+
+use keyward_kv::subkeys;
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+use keyward_providers::Fault;
+use keyward_providers::kv::Value;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use keyward_wire::json::Raw;
+use serde_json::json;
+
+use super::{gone, told};
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::List;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::pipeline::listing;
+use keyward_core::error::Refusal;
+use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, authorized_change, key_path};
+use crate::store::SecretStore;
+
+/// What answers at every other path.
+pub const OTHER: Endpoint = Endpoint { name: "store.kv2.other", ..kv2::OTHER };
+
+const READ: Endpoint =
+    Endpoint { told: Told::secret(EventKind::MetadataRead, "read_metadata", "kv2"), ..Endpoint::READ };
+const WRITE: Endpoint =
+    Endpoint { told: Told::secret(EventKind::MetadataChanged, "write_metadata", "kv2"), ..Endpoint::WRITE };
+
+const fn told_as(kind: EventKind, action: &'static str) -> Told {
+    Told::secret(kind, action, "kv2")
+}
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "store.kv2.data.read",
+        at: "data/**",
+        told: told_as(EventKind::SecretPermit, "read"),
+        act: Act::Later(|context, path| Box::pin(read(context, path))),
+        ..READ
+    },
+    Endpoint {
+        name: "store.kv2.data.write",
+        at: "data/**",
+        told: told_as(EventKind::VersionCreated, "write"),
+        looks: true,
+        act: Act::Later(|context, path| Box::pin(write(context, path, &DATA))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.data.patch",
+        at: "data/**",
+        verbs: &[Operation::Patch],
+        told: told_as(EventKind::VersionCreated, "write"),
+        act: Act::Later(|context, path| Box::pin(write(context, path, &DATA))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.data.delete",
+        at: "data/**",
+        verbs: &[Operation::Delete],
+        told: told_as(EventKind::SecretDeleted, "delete"),
+        act: Act::Later(|context, path| Box::pin(remove(context, path, &DATA))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.metadata.read",
+        at: "metadata/**",
+        act: Act::Later(|context, path| Box::pin(read_metadata(context, path))),
+        ..READ
+    },
+    Endpoint {
+        name: "store.kv2.metadata.list",
+        at: "metadata/**",
+        verbs: &[Operation::List],
+        told: told_as(EventKind::Listed, "list"),
+        act: Act::Later(|context, _| Box::pin(list(context))),
+        ..READ
+    },
+    Endpoint {
+        name: "store.kv2.metadata.write",
+        at: "metadata/**",
+        looks: true,
+        act: Act::Later(|context, path| Box::pin(write(context, path, &METADATA))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.metadata.patch",
+        at: "metadata/**",
+        verbs: &[Operation::Patch],
+        act: Act::Later(|context, path| Box::pin(write(context, path, &METADATA))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.metadata.delete",
+        at: "metadata/**",
+        verbs: &[Operation::Delete],
+        told: told_as(EventKind::VersionDestroyed, "destroy"),
+        act: Act::Later(|context, path| Box::pin(remove(context, path, &METADATA))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.subkeys.read",
+        at: "subkeys/**",
+        told: told_as(EventKind::SecretPermit, "read"),
+        act: Act::Later(|context, path| Box::pin(read_subkeys(context, path))),
+        ..READ
+    },
+    Endpoint {
+        name: "store.kv2.delete",
+        at: "delete/**",
+        told: told_as(EventKind::SecretDeleted, "delete"),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.undelete",
+        at: "undelete/**",
+        told: told_as(EventKind::SecretUndeleted, "undelete"),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.destroy",
+        at: "destroy/**",
+        told: told_as(EventKind::VersionDestroyed, "destroy"),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "store.kv2.config.read",
+        at: "config",
+        act: Act::Later(|context, _| Box::pin(show_config(context))),
+        ..READ
+    },
+    Endpoint {
+        name: "store.kv2.config.write",
+        at: "config",
+        told: told_as(EventKind::SysConfig, "administer"),
+        act: Act::Later(|context, _| Box::pin(change_config(context))),
+        ..WRITE
+    },
+];
+
+fn authorized_read<'a>(context: &Context<'a>) -> Result<Authorization<'a, Read>, Refusal> {
+    let authorization = context.authorization::<Read>()?;
+    if matches!(&authorization.operation().version, VersionSelector::Alias(name) if name != "current") {
+        return Err(Refusal::malformed("this mount's secrets stand in another store, which has no aliases"));
+    }
+    Ok(authorization)
+}
+
+/// The value of a version, or its metadata if it is deleted or destroyed.
+async fn fetch(
+    context: &Context<'_>,
+    authorization: &Authorization<'_, Read>,
+) -> Result<Result<Value, Vec<u8>>, Refusal> {
+    match SecretStore::read(authorization).await {
+        Ok(value) => Ok(Ok(value)),
+        Err(refusal) => {
+            let Some(shown) = gone(&refusal) else { return Err(refusal) };
+            context.note(|facts| {
+                facts.version = Raw::trusted(shown).get("version").and_then(|raw| raw.text().parse().ok())
+            });
+            Ok(Err(shown.as_bytes().to_vec()))
+        }
+    }
+}
+
+async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&DATA_READ)?;
+    let authorization = authorized_read(context)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let answer = match fetch(context, &authorization).await? {
+        Ok(Value { data, metadata, .. }) => Answer::json(object(&[
+            ("data", data.expose()),
+            ("metadata", metadata.as_deref().unwrap_or("null").as_bytes()),
+        ])),
+        Err(shown) => Answer::raw(404, object(&[("data", b"null"), ("metadata", &shown)])),
+    };
+    Ok(context.with_parameter_warnings(answer, &DATA_READ))
+}
+
+async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&SUBKEYS)?;
+    let (authorization, depth) = (authorized_read(context)?, context.params.int("depth")?.unwrap_or(0));
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let answer = match fetch(context, &authorization).await? {
+        Ok(Value { data, metadata, .. }) => {
+            let tree =
+                subkeys::of(data.expose(), depth).map_err(|_| Fault::Protocol("its value is no JSON object".into()))?;
+            let metadata = metadata.as_deref().unwrap_or("null").as_bytes();
+            Answer::json(object(&[("metadata", metadata), ("subkeys", &tree)]))
+        }
+        Err(shown) => Answer::raw(404, object(&[("metadata", &shown), ("subkeys", b"null")])),
+    };
+    Ok(context.with_parameter_warnings(answer, &SUBKEYS))
+}
+
+/// An object of members whose values are JSON texts.
+fn object(members: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut out =
+        Vec::with_capacity(members.iter().map(|(name, value)| name.len() + value.len() + 4).sum::<usize>() + 2);
+    for (name, value) in members {
+        out.extend_from_slice(if out.is_empty() { b"{\"" } else { b",\"" });
+        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(b"\":");
+        out.extend_from_slice(value);
+    }
+    out.push(b'}');
+    out
+}
+
+async fn read_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&METADATA)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let found = SecretStore::metadata(&context.authorization::<ReadMetadata>()?).await?;
+    Ok(context.with_parameter_warnings(Answer::json(found.shown.into_string().into_bytes()), &METADATA))
+}
+
+async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&METADATA)?;
+    let names = listing::cut(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
+    if names.is_empty() {
+        return Err(Refusal::Absent);
+    }
+    Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &METADATA))
+}
+
+/// Writes and patches of `data/` and of `metadata/`.
+async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
+    context.params.check(fields)?;
+    let authorization = authorized_change(context)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let answer = match SecretStore::send(&authorization).await {
+        Err(refusal) if context.request.operation == Operation::Patch => return patched_nothing(refusal),
+        changed => told(changed?),
+    };
+    Ok(context.remember(context.with_parameter_warnings(answer, fields)).await)
+}
+
+/// The answer to a patch of what is not there, or not any more.
+fn patched_nothing(refusal: Refusal) -> Result<Answer, Refusal> {
+    match gone(&refusal) {
+        Some(shown) => Ok(Answer::raw(404, shown.as_bytes().to_vec())),
+        None if matches!(&refusal, Refusal::Store(fault) if **fault == Fault::Absent) => Err(Refusal::AbsentSilent),
+        None => Err(refusal),
+    }
+}
+
+async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
+    context.params.check(fields)?;
+    if path.is_empty() {
+        return Ok(Answer::no_content());
+    }
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    Ok(context.remember(told(SecretStore::send(&authorized_change(context)?).await?)).await)
+}
+
+async fn versions(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&VERSIONS)?;
+    let authorization = authorized_change(context)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    if context.params.ints("versions")?.iter().flatten().all(|number| *number <= 0) {
+        return Ok(Answer::no_content()); // no version has such a number
+    }
+    Ok(context.remember(told(SecretStore::send(&authorization).await?)).await)
+}
+
+async fn show_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&CONFIG)?;
+    let shown = SecretStore::external_config(&context.authorization::<ReadMetadata>()?).await?;
+    Ok(context.with_parameter_warnings(Answer::json(shown.into_string().into_bytes()), &CONFIG))
+}
+
+async fn change_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&CONFIG)?;
+    Ok(context.remember(told(SecretStore::send(&authorized_change(context)?).await?)).await)
+}

@@ -1,0 +1,250 @@
+//! OpenBao and HashiCorp Vault as providers: each request goes to the store, and nothing of it is kept.
+
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::provider::elsewhere::Kept;
+use keyward_core::pipeline::provider::{Elsewhere, Provider, Settled, elsewhere};
+use keyward_core::request::Reply;
+use keyward_core::runtime::pause;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::Timestamp;
+use keyward_providers::Fault;
+use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
+use keyward_providers::vault::{Engine, Vault};
+use serde_json::json;
+
+use super::settings::Settings;
+
+/// The stores that are asked here.
+const NAMES: [&str; 2] = ["openbao", "hashicorp"];
+/// OpenBao.
+pub(super) static OPENBAO: Elsewhere = Elsewhere {
+    name: NAMES[0],
+    scheme: "openbao+kv2",
+    provider,
+    settle: |context, mount, store| Box::pin(settle(context, mount, store, ["openbao-kv1", "openbao"])),
+    show: |context, mount| Box::pin(show(context, mount)),
+};
+/// HashiCorp Vault.
+pub(super) static HASHICORP: Elsewhere = Elsewhere {
+    name: NAMES[1],
+    scheme: "hashicorp+kv2",
+    settle: |context, mount, store| Box::pin(settle(context, mount, store, ["hashicorp-kv1", "hashicorp"])),
+    ..OPENBAO
+};
+
+/// The store of a mount, for all threads of this node.
+struct Remote {
+    vault: Vault,
+    /// Whether it did not answer when it was last asked.
+    troubled: AtomicBool,
+    /// Since when, and why.
+    trouble: Mutex<Option<(Timestamp, Box<str>)>>,
+    /// How many stores of this node are in trouble.
+    failing: Arc<AtomicU64>,
+}
+
+impl Drop for Remote {
+    fn drop(&mut self) {
+        if *self.troubled.get_mut() {
+            self.failing.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The store of a mount, for one request.
+struct Store {
+    remote: Arc<Remote>,
+    mount: Arc<Mount>,
+}
+
+/// Who keeps the secrets of a mount.
+pub(super) fn provider(worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal> {
+    Ok(Rc::new(Store { remote: remote(worker, mount)?, mount: Arc::clone(mount) }))
+}
+
+fn remote(worker: &Worker, mount: &Mount) -> Result<Arc<Remote>, Refusal> {
+    worker.app.state::<Kept>().get(worker, mount, |settings| {
+        // A restore drops what is kept, so every use comes here during the pause.
+        pause::refuse(worker)?;
+        // They worked when they were set; `strict` may have come since.
+        let vault = connect(worker, &Settings::decode(&settings)?)
+            .map_err(|_| Fault::Unavailable("its settings do not work any more: `keyward secrets store` says why"))?;
+        let failing = Arc::clone(&worker.app.state::<Kept>().failing);
+        Ok(Remote { vault, troubled: AtomicBool::new(false), trouble: Mutex::default(), failing })
+    })
+}
+
+fn connect(worker: &Worker, settings: &Settings) -> Result<Vault, Fault> {
+    let strict = worker.app.config.enforcement.strict;
+    Vault::new(&settings.client(strict), settings.login(), Arc::clone(worker.app.barrier.clock()))
+}
+
+impl Store {
+    /// Notes whether the store answered.
+    fn ask<'a, T>(&'a self, worker: &'a Worker, asked: impl Future<Output = Result<T, Fault>> + 'a) -> Reply<'a, T> {
+        Box::pin(async move {
+            let came = asked.await;
+            self.remote.note(&self.mount, worker.app.barrier.now(), came.as_ref().err());
+            Ok(came?)
+        })
+    }
+}
+
+impl Remote {
+    /// Logs when a store begins to fail, and when it answers again.
+    fn note(&self, mount: &Mount, now: Timestamp, fault: Option<&Fault>) {
+        let fault = fault.filter(|fault| {
+            matches!(fault, Fault::Forbidden(_) | Fault::Unavailable(_) | Fault::Unconfirmed(_) | Fault::Protocol(_))
+        });
+        if fault.is_some() == self.troubled.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        *trouble = fault.map(|fault| (now, fault.to_string().into()));
+        if self.troubled.swap(fault.is_some(), Ordering::Relaxed) == fault.is_some() {
+            return;
+        }
+        match fault {
+            Some(fault) => {
+                self.failing.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!(mount = %mount.path, error = %fault, "secrets of a mount cannot be had from its store")
+            }
+            None => {
+                self.failing.fetch_sub(1, Ordering::Relaxed);
+                tracing::info!(mount = %mount.path, "the store of a mount answers again");
+            }
+        }
+    }
+}
+
+impl Provider for Store {
+    fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value> {
+        self.ask(worker, self.remote.vault.read(path, which))
+    }
+
+    fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
+        self.ask(worker, self.remote.vault.metadata(path))
+    }
+
+    fn list<'a>(&'a self, worker: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>> {
+        self.ask(worker, self.remote.vault.list(folder))
+    }
+
+    fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, Changed> {
+        self.ask(worker, self.remote.vault.change(path, change))
+    }
+
+    fn config<'a>(&'a self, worker: &'a Worker) -> Reply<'a, Box<str>> {
+        self.ask(worker, self.remote.vault.config())
+    }
+
+    fn configure<'a>(&'a self, worker: &'a Worker, settings: &'a str) -> Reply<'a, Changed> {
+        self.ask(worker, self.remote.vault.configure(settings))
+    }
+
+    fn exists<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, bool> {
+        let vault = &self.remote.vault;
+        self.ask(worker, async move {
+            let found = match vault.ask_engine().await? {
+                Engine::V1 => vault.read(path, Which::Current).await.map(drop),
+                Engine::V2 => vault.metadata(path).await.map(drop),
+            };
+            match found {
+                Err(Fault::Absent) => Ok(false),
+                found => found.map(|()| true),
+            }
+        })
+    }
+}
+
+/// Keeps the sessions at all stores while nobody needs them: a token that somebody made for Keyward would end for good.
+pub async fn keep_sessions(worker: &Worker) -> Result<(), Refusal> {
+    if worker.app.barrier.is_sealed() || pause::is_paused(worker)? {
+        return Ok(());
+    }
+    let mounts = Arc::clone(&worker.tables()?.mounts);
+    worker.app.state::<Kept>().keep_only(&mounts);
+    let is_ours = |mount: &&Arc<Mount>| mount.external_store().is_some_and(|elsewhere| NAMES.contains(&elsewhere.name));
+    for mount in mounts.iter().filter(is_ours) {
+        let remote = remote(worker, mount)?;
+        if let Err(fault) = remote.vault.keep_session().await {
+            remote.note(mount, worker.app.barrier.now(), Some(&fault));
+        }
+    }
+    Ok(())
+}
+
+/// Finds out whether the settings in a request work, by a log-in and a look at the store's mount.
+async fn settle(
+    context: &Context<'_>,
+    mount: Option<&Arc<Mount>>,
+    store: &str,
+    kinds: [&'static str; 2],
+) -> Result<Settled, Refusal> {
+    let worker = context.worker;
+    pause::refuse(worker)?;
+    let before = mount.map(|mount| Settings::decode(&elsewhere::settings(worker, mount)?)).transpose()?;
+    let version = before.as_ref().map(|before| before.version);
+    let mut settings = Settings::read(store, before)?;
+    settings.version = 0;
+    let vault = connect(worker, &settings).map_err(|fault| refused(&fault))?;
+    let found = vault.ask_engine().await;
+    // Each node logs in by itself, and again after each start.
+    vault.end_session().await;
+    let engine = found.map_err(|fault| refused(&fault))?;
+    if vault.ask_engine().await.is_err() {
+        return Err(Refusal::malformed(
+            "the store took these credentials once and not again: Keyward logs in anew after each start, so give it a secret \
+             id without a limit of uses",
+        ));
+    }
+    vault.end_session().await;
+    settings.version = if engine == Engine::V1 { 1 } else { 2 };
+    if version.is_some_and(|version| version != settings.version) {
+        return Err(Refusal::malformed("that is another version of KV than the mount has; enable it as another mount"));
+    }
+    let (kind, version) = if engine == Engine::V1 { (kinds[0], "1") } else { (kinds[1], "2") };
+    Ok(Settled { kind, version, settings: settings.encode()? })
+}
+
+/// What an operator is told whose settings do not work. Not by the codes of reads: nothing is worth a second try as it is.
+fn refused(fault: &Fault) -> Refusal {
+    match fault {
+        Fault::Invalid(why) => Refusal::malformed(format!("nothing was changed: {why}")),
+        fault => Refusal::malformed(format!("nothing was changed: {fault}")),
+    }
+}
+
+/// The settings of a mount and how its store is just now.
+async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
+    let worker = context.worker;
+    let settings = Settings::decode(&elsewhere::settings(worker, mount)?)?;
+    let mut shown = settings.shown();
+    if pause::is_paused(worker)? {
+        shown["state"] = json!({ "ready": false, "error": "not asked before `keyward operator resume`" });
+        return Ok(shown);
+    }
+    if let Err(fault) = connect(worker, &settings) {
+        shown["state"] = json!({ "ready": false, "error": fault.to_string() });
+        return Ok(shown);
+    }
+    let remote = remote(worker, mount)?;
+    let found = remote.vault.ask_engine().await;
+    remote.note(mount, worker.app.barrier.now(), found.as_ref().err());
+    let trouble = remote.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    shown["state"] = match (found, trouble) {
+        (Ok(_), _) => {
+            json!({ "ready": true, "session_ends": remote.vault.session_ends().map(Timestamp::rfc3339) })
+        }
+        (Err(fault), trouble) => {
+            json!({ "ready": false, "error": fault.to_string(), "since": trouble.map(|(since, _)| since.rfc3339()) })
+        }
+    };
+    Ok(shown)
+}

@@ -1,0 +1,219 @@
+//! How a mount reaches its store: what a request says, what is kept sealed, what is shown.
+
+use std::fmt;
+
+use keyward_model::{Secret, SecretBytes};
+use keyward_providers::vault::{self, Engine, Login};
+use keyward_wire::json::{Kind, Limits, Object};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use keyward_core::error::Refusal;
+use keyward_peers::secret_text;
+
+/// Where AppRole is mounted in most stores.
+const AUTH_MOUNT: &str = "approle";
+
+/// What is kept of a store. The credentials are wiped with it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Settings {
+    /// Its address, or several that lead to the same data, divided by commas.
+    address: String,
+    /// The path of its KV engine.
+    mount: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+    /// The certificates of its authority, as PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ca_cert: Option<String>,
+    /// The version of its KV engine, once it is known.
+    pub(super) version: u8,
+    /// How Keyward logs in there.
+    auth: Auth,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Auth {
+    Token(#[serde(with = "secret_text")] Secret<String>),
+    AppRole {
+        mount: String,
+        role_id: String,
+        #[serde(with = "secret_text")]
+        secret_id: Secret<String>,
+    },
+}
+
+/// The members of `store`.
+const KNOWN: [&str; 8] = ["address", "mount", "namespace", "ca_cert", "auth_mount", "role_id", "secret_id", "token"];
+
+/// What a request says.
+struct Given<'a>(Object<'a>);
+
+impl Given<'_> {
+    fn text(&self, name: &str) -> Result<Option<String>, Refusal> {
+        let Some(raw) = self.0.get(name).filter(|raw| raw.kind() != Kind::Null) else { return Ok(None) };
+        let text = raw.string().ok_or_else(|| Refusal::malformed(format!("`store.{name}` must be a text")))?;
+        Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty()))
+    }
+
+    fn secret(&self, name: &str) -> Result<Option<Secret<String>>, Refusal> {
+        Ok(self.text(name)?.map(Secret::new))
+    }
+}
+
+impl Settings {
+    /// The settings that `store`, a JSON object, asks for. What it does not say is as it was `before`.
+    ///
+    /// # Errors
+    /// Something is missing, not known or contradicts itself.
+    pub(super) fn read(store: &str, before: Option<Self>) -> Result<Self, Refusal> {
+        let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
+        let given = Given(given.ok_or_else(|| Refusal::malformed("`store` must say where the secrets stand"))?);
+        if let Some((name, _)) = given.0.members().find(|(name, _)| !KNOWN.contains(&&**name)) {
+            let known = KNOWN.join("`, `");
+            return Err(Refusal::malformed(format!("`store` has no member `{name}`; it has `{known}`")));
+        }
+        let auth = Auth::read(&given, before.as_ref().map(|before| &before.auth))?;
+        let (address, ca_cert) = (given.text("address")?, given.text("ca_cert")?);
+        let Some(before) = before else {
+            let address = address.ok_or_else(|| Refusal::malformed("`store.address` must be the URL of the store"))?;
+            let mount = given.text("mount")?;
+            let mount =
+                mount.ok_or_else(|| Refusal::malformed("`store.mount` must be the path of a KV engine there"))?;
+            let auth = auth.ok_or_else(|| {
+                Refusal::malformed("`store` must have `role_id` and `secret_id` of an AppRole there, or a `token`")
+            })?;
+            return Ok(Self { address, mount, namespace: given.text("namespace")?, ca_cert, version: 0, auth });
+        };
+        let goes_elsewhere = address.as_ref().is_some_and(|address| *address != before.address)
+            || ca_cert.as_ref().is_some_and(|ca_cert| Some(ca_cert) != before.ca_cert.as_ref());
+        // WHY: whoever may change a mount could else have the credentials sent to a server of their own.
+        if goes_elsewhere && auth.is_none() {
+            return Err(Refusal::malformed(
+                "credentials are sent only to the address that they were given for: give them with the new address or \
+                 certificate",
+            ));
+        }
+        Ok(Self {
+            address: address.unwrap_or(before.address),
+            mount: given.text("mount")?.unwrap_or(before.mount),
+            namespace: if given.0.get("namespace").is_some() { given.text("namespace")? } else { before.namespace },
+            ca_cert: if given.0.get("ca_cert").is_some() { ca_cert } else { before.ca_cert },
+            version: before.version,
+            auth: auth.unwrap_or(before.auth),
+        })
+    }
+
+    /// Reads what [`Settings::encode`] wrote.
+    ///
+    /// # Errors
+    /// It is something else.
+    pub(super) fn decode(body: &SecretBytes) -> Result<Self, Refusal> {
+        serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("settings of a store", error))
+    }
+
+    /// As they are kept.
+    ///
+    /// # Errors
+    /// None in practice: plain data always serialises.
+    pub(super) fn encode(&self) -> Result<SecretBytes, Refusal> {
+        // Room for all, so that nothing is left behind in smaller buffers.
+        let texts = self.address.len() + self.mount.len() + self.ca_cert.as_ref().map_or(0, String::len);
+        let room = 1024 + 6 * (texts + self.namespace.as_ref().map_or(0, String::len) + self.auth.length());
+        let mut out = SecretBytes::new(Vec::with_capacity(room));
+        serde_json::to_writer(out.expose_mut(), self).map_err(|error| Refusal::internal(error.to_string()))?;
+        Ok(out)
+    }
+
+    /// For the client. `strict`: whether only `https` will do.
+    pub(super) fn client(&self, strict: bool) -> vault::Settings {
+        let engine = match self.version {
+            1 => Some(Engine::V1),
+            2 => Some(Engine::V2),
+            _ => None,
+        };
+        vault::Settings {
+            address: self.address.clone(),
+            mount: self.mount.clone(),
+            namespace: self.namespace.clone(),
+            ca_cert: self.ca_cert.clone(),
+            strict,
+            engine,
+        }
+    }
+
+    /// How the client logs in.
+    pub(super) fn login(&self) -> Login {
+        let copy = |secret: &Secret<String>| Secret::new(secret.expose().clone());
+        match &self.auth {
+            Auth::Token(token) => Login::Token(copy(token)),
+            Auth::AppRole { mount, role_id, secret_id } => {
+                Login::AppRole { mount: mount.clone(), role_id: role_id.clone(), secret_id: copy(secret_id) }
+            }
+        }
+    }
+
+    /// Without credentials.
+    pub(super) fn shown(&self) -> Value {
+        let auth = match &self.auth {
+            Auth::Token(_) => json!({ "method": "token" }),
+            Auth::AppRole { mount, role_id, .. } => {
+                json!({ "method": "approle", "mount": mount, "role_id": role_id })
+            }
+        };
+        json!({
+            "address": self.address,
+            "mount": self.mount,
+            "namespace": self.namespace,
+            "ca_cert": self.ca_cert,
+            "version": self.version,
+            "auth": auth,
+        })
+    }
+}
+
+impl Auth {
+    /// `None` where the request says nothing of it.
+    fn read(given: &Given<'_>, before: Option<&Self>) -> Result<Option<Self>, Refusal> {
+        let (mount, role_id) = (given.text("auth_mount")?, given.text("role_id")?);
+        let (secret_id, token) = (given.secret("secret_id")?, given.secret("token")?);
+        if let Some(token) = token {
+            if mount.is_some() || role_id.is_some() || secret_id.is_some() {
+                return Err(Refusal::malformed("give `store` either a `token`, or `role_id` and `secret_id`"));
+            }
+            return Ok(Some(Self::Token(token)));
+        }
+        if mount.is_none() && role_id.is_none() && secret_id.is_none() {
+            return Ok(None);
+        }
+        let known = match before {
+            Some(Self::AppRole { mount, role_id, .. }) => (Some(mount.clone()), Some(role_id.clone())),
+            _ => (None, None),
+        };
+        match (role_id.or(known.1), secret_id) {
+            (Some(role_id), Some(secret_id)) => {
+                let mount = mount.or(known.0).unwrap_or_else(|| AUTH_MOUNT.to_owned());
+                let mount = mount.trim_matches('/');
+                let mount = mount.strip_prefix("auth/").unwrap_or(mount).to_owned();
+                Ok(Some(Self::AppRole { mount, role_id, secret_id }))
+            }
+            (None, _) => Err(Refusal::malformed("`store.role_id` is missing: the id of the AppRole there")),
+            (_, None) => Err(Refusal::malformed("`store.secret_id` is missing: a secret id of that AppRole")),
+        }
+    }
+
+    fn length(&self) -> usize {
+        match self {
+            Self::Token(token) => token.expose().len(),
+            Self::AppRole { mount, role_id, secret_id } => mount.len() + role_id.len() + secret_id.expose().len(),
+        }
+    }
+}
+
+/// Without credentials.
+impl fmt::Debug for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Settings").field("address", &self.address).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,232 @@
+//! Mounts whose secrets are files of this machine: a YAML file for development, or a folder of files. They are read as the first
+//! version of a secret, and changed by whoever changes the files.
+
+use std::future::ready;
+use std::path::{Component, Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::provider::elsewhere::Kept;
+use keyward_core::pipeline::provider::{Elsewhere, Provider, Settled, elsewhere};
+use keyward_core::request::Reply;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::SecretBytes;
+use keyward_node::config::Enforcement;
+use keyward_providers::Fault;
+use keyward_providers::file::Files;
+use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
+use keyward_providers::yaml::Yaml;
+use keyward_wire::json::{Limits, Object};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::engines::external::kv2;
+
+/// A YAML file.
+pub static YAML: Engine = Engine {
+    kind: "yaml",
+    endpoints: &[kv2::ENDPOINTS],
+    otherwise: &kv2::OTHER,
+    provider: Some(YAML_FILE.provider),
+    elsewhere: Some(&YAML_FILE),
+    ..Engine::SECRETS
+};
+/// A folder with a file for each secret.
+pub static FILE: Engine = Engine { kind: "file", provider: Some(FOLDER.provider), elsewhere: Some(&FOLDER), ..YAML };
+
+static YAML_FILE: Elsewhere = Elsewhere {
+    name: "yaml",
+    scheme: "yaml",
+    provider: |worker, mount| provider(Kind::Yaml, worker, mount),
+    settle: |context, _, store| Box::pin(settle(Kind::Yaml, context, store)),
+    show: |context, mount| Box::pin(show(Kind::Yaml, context, mount)),
+};
+static FOLDER: Elsewhere = Elsewhere {
+    name: "file",
+    scheme: "file",
+    provider: |worker, mount| provider(Kind::File, worker, mount),
+    settle: |context, _, store| Box::pin(settle(Kind::File, context, store)),
+    show: |context, mount| Box::pin(show(Kind::File, context, mount)),
+};
+
+/// What the files are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Yaml,
+    File,
+}
+
+impl Kind {
+    /// The folder below which they must lie, on this node.
+    fn folder(self, config: &Enforcement) -> Result<&Path, Refusal> {
+        let (folder, unset) = match self {
+            Self::Yaml if config.strict => return Err(Refusal::Problem(Problem::PROVIDER_DISABLED)),
+            Self::Yaml => (&config.yaml_vault_path, "`enforcement.yaml_vault_path` is not set on this node"),
+            Self::File => (&config.file_mount_path, "`enforcement.file_mount_path` is not set on this node"),
+        };
+        Ok(folder.as_deref().ok_or(Fault::Unavailable(unset))?)
+    }
+}
+
+/// What is kept of a mount: where its files are, below the folder that the configuration names.
+#[derive(Serialize, Deserialize)]
+struct Settings {
+    path: String,
+}
+
+/// The files of a mount.
+enum Store {
+    Yaml(Yaml),
+    Files(Files),
+}
+
+impl Store {
+    fn open(kind: Kind, worker: &Worker, path: &str) -> Result<Self, Refusal> {
+        let folder = kind.folder(&worker.app.config.enforcement)?;
+        Ok(match kind {
+            Kind::Yaml => Self::Yaml(Yaml::new(folder, path)),
+            Kind::File => Self::Files(Files::new(folder, path)),
+        })
+    }
+
+    async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
+        match self {
+            Self::Yaml(yaml) => yaml.read(path, which).await,
+            Self::Files(files) => files.read(path, which).await,
+        }
+    }
+
+    async fn metadata(&self, path: &str) -> Result<Metadata, Fault> {
+        match self {
+            Self::Yaml(yaml) => yaml.metadata(path).await,
+            Self::Files(files) => files.metadata(path).await,
+        }
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
+        match self {
+            Self::Yaml(yaml) => yaml.list(folder).await,
+            Self::Files(files) => files.list(folder).await,
+        }
+    }
+
+    /// Whether secrets can be read now.
+    async fn look(&self) -> Result<(), Fault> {
+        match self.list("").await {
+            Ok(_) | Err(Fault::Absent) => Ok(()),
+            Err(fault) => Err(fault),
+        }
+    }
+}
+
+fn provider(kind: Kind, worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal> {
+    kind.folder(&worker.app.config.enforcement)?;
+    let store = worker
+        .app
+        .state::<Kept>()
+        .get(worker, mount, |settings| Store::open(kind, worker, &decode(&settings)?.path))?;
+    Ok(Rc::new(Reading(store)))
+}
+
+fn decode(settings: &SecretBytes) -> Result<Settings, Refusal> {
+    serde_json::from_slice(settings.expose()).map_err(|error| Refusal::damaged("settings of a folder", error))
+}
+
+/// The files of a mount, for one request.
+struct Reading(Arc<Store>);
+
+impl Provider for Reading {
+    fn read<'a>(&'a self, _: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value> {
+        Box::pin(async move { Ok(self.0.read(path, which).await?) })
+    }
+
+    fn metadata<'a>(&'a self, _: &'a Worker, path: &'a str) -> Reply<'a, Metadata> {
+        Box::pin(async move { Ok(self.0.metadata(path).await?) })
+    }
+
+    fn list<'a>(&'a self, _: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>> {
+        Box::pin(async move { Ok(self.0.list(folder).await?) })
+    }
+
+    fn check_writable(&self) -> Result<(), Fault> {
+        Err(READ_ONLY)
+    }
+
+    fn change<'a>(&'a self, _: &'a Worker, _: &'a str, _: Change<'a>) -> Reply<'a, Changed> {
+        Box::pin(ready(Err(READ_ONLY.into())))
+    }
+}
+
+const READ_ONLY: Fault = Fault::Unsupported("these secrets are files; change them there");
+
+/// Finds out whether there are secrets where the request says.
+async fn settle(kind: Kind, context: &Context<'_>, store: &str) -> Result<Settled, Refusal> {
+    let folder = kind.folder(&context.worker.app.config.enforcement).map_err(|refusal| match (refusal, kind) {
+        (Refusal::Store(_), Kind::Yaml) => Refusal::malformed(
+            "YAML files can be used once `enforcement.yaml_vault_path` in the configuration of each node names their folder",
+        ),
+        (Refusal::Store(_), Kind::File) => Refusal::malformed(
+            "files can be used once `enforcement.file_mount_path` in the configuration of each node names their folder",
+        ),
+        (refusal, _) => refusal,
+    })?;
+    let path = path(kind, folder, store)?;
+    let found = Store::open(kind, context.worker, &path)?.look().await;
+    found.map_err(|fault| {
+        let shown = folder.join(&path);
+        Refusal::malformed(match fault {
+            Fault::Unavailable(why) | Fault::Forbidden(why) => {
+                format!("nothing was changed: {}: {why}", shown.display())
+            }
+            Fault::Protocol(why) => format!("nothing was changed: {why}"),
+            fault => format!("nothing was changed: {fault}"),
+        })
+    })?;
+    let settings = serde_json::to_vec(&Settings { path }).map_err(|error| Refusal::internal(error.to_string()))?;
+    let name = if kind == Kind::Yaml { YAML.kind } else { FILE.kind };
+    Ok(Settled { kind: name, version: "2", settings: SecretBytes::new(settings) })
+}
+
+/// The member `path` of a request's settings, as it is below the configured folder.
+fn path(kind: Kind, folder: &Path, store: &str) -> Result<String, Refusal> {
+    let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
+    let members = given.iter().flat_map(Object::members);
+    if let Some((name, _)) = members.into_iter().find(|(name, _)| name != "path") {
+        return Err(Refusal::malformed(format!("`store` has no member `{name}` for files; it has `path`")));
+    }
+    let path = match given.as_ref().and_then(|given| given.get("path")) {
+        Some(raw) => raw.string().ok_or_else(|| Refusal::malformed("`store.path` must be a text"))?.trim().to_owned(),
+        None => String::new(),
+    };
+    if path.is_empty() && kind == Kind::Yaml {
+        return Err(Refusal::malformed("`store.path` must name a YAML file, like `secrets.yaml`"));
+    }
+    let below = PathBuf::from(&path);
+    // Whole paths are what people copy.
+    let below = below.strip_prefix(folder).unwrap_or(&below);
+    let plain = below.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
+    let below = below.to_str().filter(|_| plain).map(str::to_owned);
+    below.ok_or_else(|| {
+        Refusal::malformed(format!("`store.path` must lie below {}: give it from there on", folder.display()))
+    })
+}
+
+/// The settings of a mount, and whether its files can be read now.
+async fn show(kind: Kind, context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
+    let worker = context.worker;
+    let path = decode(&elsewhere::settings(worker, mount)?)?.path;
+    let found = match Store::open(kind, worker, &path) {
+        Ok(store) => store.look().await,
+        Err(Refusal::Store(fault)) => Err(*fault),
+        Err(refusal) => return Err(refusal),
+    };
+    let state = match found {
+        Ok(()) => json!({ "ready": true }),
+        Err(fault) => json!({ "ready": false, "error": fault.to_string() }),
+    };
+    Ok(json!({ "path": path, "state": state }))
+}

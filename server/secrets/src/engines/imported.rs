@@ -1,0 +1,64 @@
+//! Secrets that come from a Vault: those of KV version 1, and what both versions share.
+
+use keyward_api::import::Hidden;
+use keyward_core::audit::record::Facts;
+use keyward_core::audit::references;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::import::{At, Change, Given, Importer, Prepared};
+use keyward_kv::to_stored;
+use keyward_model::SecretBytes;
+use keyward_model::event::EventKind;
+use keyward_state::Draft;
+use keyward_state::keys::Keys;
+use keyward_wire::json::{Limits, Object};
+
+use super::kv2;
+use crate::store::{SecretStore, canonical};
+
+/// A secret of KV version 1, by its path.
+pub(super) const KV1: Importer = Importer {
+    below: "",
+    object: "imported secrets",
+    look: |draft, at| SecretStore::import_state(draft, at.operator, at.mount, at.path),
+    prepare,
+    remove: |draft, at| SecretStore::remove_imported(draft, at.operator, at.mount, at.path),
+    keeps_removals: false,
+    tell: Some(tell),
+};
+
+/// That a request could name the secret.
+pub(super) fn check_path(path: &str) -> Result<(), Refusal> {
+    if canonical(path).is_err() || path.split('/').any(|part| part == "." || part == "..") {
+        return Err(Refusal::malformed("a secret cannot have this path here: a part of it is empty, `.` or `..`"));
+    }
+    Ok(())
+}
+
+/// A value as it is to be stored. It was taken once, so only its depth is bounded.
+pub(super) fn value(text: &str) -> Result<SecretBytes, Refusal> {
+    let limits = Limits { memory_bytes_max: u64::MAX, strings_max: u64::MAX, ..Limits::DEFAULT };
+    match Object::parse(text.as_bytes(), &limits) {
+        Ok(Some(object)) => Ok(to_stored(object.raw().text().as_bytes())),
+        Ok(None) => Ok(to_stored(b"null")),
+        Err(_) => Err(Refusal::malformed("a value is no JSON object")),
+    }
+}
+
+/// Each secret has the record of a write or a deletion, so that searches find it and watchers hear of it.
+fn tell(keys: &Keys, at: At<'_>, change: Change, facts: &mut Facts) {
+    let engine = if at.mount.kind == kv2::KIND { "kv2" } else { "kv1" };
+    match change {
+        Change::Put => facts.set(EventKind::VersionCreated, "write", engine),
+        Change::Removed if engine == "kv2" => facts.set(EventKind::VersionDestroyed, "destroy", engine),
+        Change::Removed => facts.set(EventKind::SecretDeleted, "delete", engine),
+    }
+    facts.tell_secret(at.mount.references(keys, at.path, None));
+}
+
+fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    check_path(at.path)?;
+    let value = value(given.read::<Hidden>()?.expose())?;
+    let state = Some(SecretBytes::new(value.expose().clone()));
+    let put = move |draft: &mut Draft<'_>| SecretStore::import_entry(draft, at.operator, at.path, value.expose());
+    Ok(Prepared { state, ..Prepared::new(put) })
+}

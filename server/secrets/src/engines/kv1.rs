@@ -1,0 +1,131 @@
+//! KV version 1: one value per path, no versions.
+
+use keyward_model::Table;
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+use keyward_wire::answer::{Answer, Form};
+use keyward_wire::duration;
+use keyward_wire::fields::Field;
+use keyward_wire::json::{Kind, Raw};
+use serde_json::json;
+
+use super::kv2::apply;
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::List;
+use keyward_core::authorization::secret::Read;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::endpoint::Exists;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::error::Refusal;
+use crate::store::SecretStore;
+use crate::store::canonical;
+use crate::store::lookup;
+
+/// The existence check of all engines whose secrets this server stores.
+#[expect(clippy::disallowed_methods, reason = "it decides between `create` and `update`")]
+pub(super) const EXISTS: Exists = lookup::exists;
+
+/// All that an entry's path declares: the path itself.
+pub const FIELDS: [Field; 1] = [Field::captured("path")];
+
+/// Its names in the rows of mounts.
+pub const KIND: &str = "kv1";
+/// KV version 1.
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    endpoints: &[ENDPOINTS],
+    names: Some(Table::Entries),
+    imports: &[super::imported::KV1],
+    ..Engine::SECRETS
+};
+/// The same under its old name.
+pub static GENERIC: Engine = Engine { kind: "generic", ..ENGINE };
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "kv1.read",
+        at: "**",
+        told: Told::secret(EventKind::SecretPermit, "read", "kv1"),
+        act: Act::Now(show),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "kv1.list",
+        at: "**",
+        verbs: &[Operation::List, Operation::Scan],
+        told: Told::secret(EventKind::Listed, "list", "kv1"),
+        act: Act::Later(|context, _| Box::pin(list(context))),
+        ..Endpoint::READ
+    },
+    Endpoint {
+        name: "kv1.write",
+        at: "**",
+        told: Told::secret(EventKind::VersionCreated, "write", "kv1"),
+        exists: Some(EXISTS),
+        act: Act::Later(|context, path| Box::pin(put(context, path))),
+        ..Endpoint::WRITE
+    },
+    Endpoint {
+        name: "kv1.delete",
+        at: "**",
+        verbs: &[Operation::Delete],
+        told: Told::secret(EventKind::SecretDeleted, "delete", "kv1"),
+        act: Act::Later(|context, path| Box::pin(delete(context, path))),
+        ..Endpoint::WRITE
+    },
+];
+
+fn show(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    with_lease(context, SecretStore::read_entry(&context.authorization::<Read>()?)?.expose())
+}
+
+/// The answer to a read of `value`, with the lease that the value or its mount sets.
+pub(super) fn with_lease(context: &Context<'_>, value: &[u8]) -> Result<Answer, Refusal> {
+    let text = std::str::from_utf8(value).map_err(|_| Refusal::internal("an entry is not UTF-8"))?;
+    let lease = lease_of(Raw::trusted(text)).unwrap_or(context.mount()?.default_lease());
+    let mut answer = Answer::json(value.to_vec());
+    if let Form::Envelope(envelope) = &mut answer.form {
+        envelope.lease_duration = lease;
+    }
+    Ok(context.with_parameter_warnings(answer, &FIELDS))
+}
+
+async fn put(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    if path.is_empty() {
+        return Err(Refusal::malformed("missing path"));
+    }
+    apply(context, &context.authorization::<Change>()?).await
+}
+
+/// Lists or scans. An empty list is 404, an empty scan is not.
+pub(super) async fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let names = SecretStore::list(&context.authorization::<List>()?).await?;
+    if names.is_empty() && context.request.operation != Operation::Scan {
+        return Err(Refusal::Absent);
+    }
+    let data = if names.is_empty() { json!({}) } else { json!({ "keys": names }) };
+    Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
+}
+
+/// Removes the entry at `path`, if there is one.
+pub(super) async fn delete(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    if canonical(path).is_err() {
+        return Ok(Answer::no_content());
+    }
+    apply(context, &context.authorization::<Change>()?).await
+}
+
+/// Seconds from the secret's own `ttl`, or `lease` where there is no `ttl`. `None` if neither is a duration.
+fn lease_of(value: Raw<'_>) -> Option<i64> {
+    let field = value.get("ttl").or_else(|| value.get("lease"))?;
+    match field.kind() {
+        Kind::Null => Some(0),
+        Kind::String => Some(duration::parse(&field.string()?).ok()? / 1_000_000_000),
+        // More seconds than a duration has are none.
+        Kind::Number => field.text().parse().ok().filter(|seconds: &i64| seconds.checked_mul(1_000_000_000).is_some()),
+        _ => None,
+    }
+}

@@ -1,0 +1,449 @@
+//! KV version 2 on the wire: `config`, `data/`, `metadata/`, `delete/`, `undelete/`, `destroy/`, `subkeys/`, lists.
+//!
+//! Requests are read and answers rendered here. The [`SecretStore`] does the rest.
+
+mod aliases;
+mod import;
+mod list;
+
+use keyward_kv::render::{self, Detail};
+use keyward_kv::{ConfigChange, subkeys};
+use keyward_model::Table;
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+use keyward_state::Draft;
+use keyward_wire::answer::{Answer, Form};
+use keyward_wire::fields::Field;
+
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::tables::mounts;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use crate::engines::kv1::EXISTS;
+use crate::store;
+use crate::store::Applied;
+use crate::store::ChangeError;
+use crate::store::FoundVersion;
+use crate::store::SecretStore;
+use crate::store::VersionValue;
+use crate::store::canonical;
+
+/// Its name in the rows of mounts.
+pub const KIND: &str = store::KV2;
+
+/// KV version 2.
+#[expect(clippy::disallowed_methods, reason = "rules decide by the attributes")]
+pub static ENGINE: Engine = Engine {
+    kind: KIND,
+    endpoints: &[ENDPOINTS],
+    otherwise: &OTHER,
+    names: Some(Table::Secrets),
+    attributes: Some(store::lookup::attributes),
+    imports: &[import::SECRET],
+    ..Engine::SECRETS
+};
+
+const READ: Endpoint =
+    Endpoint { told: Told::secret(EventKind::MetadataRead, "read_metadata", "kv2"), ..Endpoint::READ };
+const LIST: Endpoint = Endpoint {
+    verbs: &[Operation::List, Operation::Scan],
+    told: Told::secret(EventKind::Listed, "list", "kv2"),
+    ..Endpoint::READ
+};
+const WRITE: Endpoint =
+    Endpoint { told: Told::secret(EventKind::MetadataChanged, "write_metadata", "kv2"), ..Endpoint::WRITE };
+
+const fn told(kind: EventKind, action: &'static str) -> Told {
+    Told::secret(kind, action, "kv2")
+}
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        name: "kv2.data.read",
+        at: "data/**",
+        told: told(EventKind::SecretPermit, "read"),
+        act: Act::Now(read),
+        ..READ
+    },
+    Endpoint {
+        name: "kv2.data.write",
+        at: "data/**",
+        told: told(EventKind::VersionCreated, "write"),
+        exists: Some(EXISTS),
+        act: Act::Later(|context, path| Box::pin(write_data(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "kv2.data.patch",
+        at: "data/**",
+        verbs: &[Operation::Patch],
+        told: told(EventKind::VersionCreated, "write"),
+        act: Act::Later(|context, path| Box::pin(write_data(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "kv2.data.delete",
+        at: "data/**",
+        verbs: &[Operation::Delete],
+        told: told(EventKind::SecretDeleted, "delete"),
+        act: Act::Later(|context, path| Box::pin(remove(context, path, &DATA))),
+        ..WRITE
+    },
+    Endpoint { name: "kv2.metadata.read", at: "metadata/**", act: Act::Now(read_metadata), ..READ },
+    Endpoint {
+        name: "kv2.metadata.list",
+        at: "metadata/**",
+        act: Act::Later(|context, _| Box::pin(list::names(context))),
+        ..LIST
+    },
+    Endpoint {
+        name: "kv2.metadata.write",
+        at: "metadata/**",
+        exists: Some(EXISTS),
+        act: Act::Later(|context, path| Box::pin(change_metadata(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "kv2.metadata.patch",
+        at: "metadata/**",
+        verbs: &[Operation::Patch],
+        act: Act::Later(|context, path| Box::pin(change_metadata(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "kv2.metadata.delete",
+        at: "metadata/**",
+        verbs: &[Operation::Delete],
+        told: told(EventKind::VersionDestroyed, "destroy"),
+        act: Act::Later(|context, path| Box::pin(remove(context, path, &METADATA))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "kv2.detailed-metadata.list",
+        at: "detailed-metadata/**",
+        act: Act::Later(|context, _| Box::pin(list::detailed(context))),
+        ..LIST
+    },
+    Endpoint {
+        name: "kv2.subkeys.read",
+        at: "subkeys/**",
+        told: told(EventKind::SecretPermit, "read"),
+        act: Act::Now(read_subkeys),
+        ..READ
+    },
+    Endpoint {
+        name: "kv2.delete",
+        at: "delete/**",
+        told: told(EventKind::SecretDeleted, "delete"),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "kv2.undelete",
+        at: "undelete/**",
+        told: told(EventKind::SecretUndeleted, "undelete"),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "kv2.destroy",
+        at: "destroy/**",
+        told: told(EventKind::VersionDestroyed, "destroy"),
+        act: Act::Later(|context, path| Box::pin(versions(context, path))),
+        ..WRITE
+    },
+    Endpoint { name: "kv2.aliases.read", at: "aliases/**", act: Act::Now(aliases::show), ..READ },
+    Endpoint {
+        name: "kv2.aliases.write",
+        at: "aliases/**",
+        told: told(EventKind::AliasMoved, "promote"),
+        act: Act::Later(|context, path| Box::pin(aliases::set(context, path))),
+        ..WRITE
+    },
+    Endpoint { name: "kv2.config.read", at: "config", act: Act::Now(show_config), ..READ },
+    Endpoint {
+        name: "kv2.config.write",
+        at: "config",
+        told: told(EventKind::SysConfig, "administer"),
+        act: Act::Later(|context, _| Box::pin(change_config(context))),
+        ..WRITE
+    },
+];
+
+pub(in crate::engines) const OTHER: Endpoint = Endpoint {
+    name: "kv2.other",
+    at: "**",
+    verbs: &[],
+    act: Act::Now(|context, path| Ok(fallback(path, context.request.operation))),
+    ..READ
+};
+
+/// What every family but `config` takes from the path.
+const PATH: Field = Field::captured("path");
+/// Which version is read, by a name of our own.
+const ALIAS: Field = Field::text("alias");
+pub(in crate::engines) const DATA: [Field; 4] =
+    [PATH, Field::int("version"), Field::map("options"), Field::map("data")];
+pub(in crate::engines) const DATA_READ: [Field; 5] =
+    [PATH, Field::int("version"), Field::map("options"), Field::map("data"), ALIAS];
+pub(in crate::engines) const SUBKEYS: [Field; 4] = [PATH, Field::int("version"), Field::int("depth"), ALIAS];
+pub(in crate::engines) const VERSIONS: [Field; 2] = [PATH, Field::ints("versions")];
+pub(in crate::engines) const METADATA: [Field; 9] = [
+    PATH,
+    Field::bool("cas_required"),
+    Field::bool("metadata_cas_required"),
+    Field::int("max_versions"),
+    Field::duration("delete_version_after"),
+    Field::map("custom_metadata"),
+    Field::int("metadata_cas"),
+    Field::text("after"),
+    Field::limit("limit"),
+];
+/// Whether the answer says who destroyed a version, which no other server does.
+const DESTROYED_BY: Field = Field::bool("destroyed_by");
+const METADATA_READ: [Field; 10] = {
+    let [a, b, c, d, e, f, g, h, i] = METADATA;
+    [a, b, c, d, e, f, g, h, i, DESTROYED_BY]
+};
+const DETAILED_METADATA: [Field; 3] = [PATH, Field::text("after"), Field::limit("limit")];
+pub(in crate::engines) const CONFIG: [Field; 4] = [
+    Field::int("max_versions"),
+    Field::bool("cas_required"),
+    Field::bool("metadata_cas_required"),
+    Field::signed_duration("delete_version_after"),
+];
+
+/// What every path outside of the families gets, by every verb: 404 with a hint.
+fn fallback(rest: &str, operation: Operation) -> Answer {
+    let hint = match rest {
+        "metadata" | "data" | "delete" | "undelete" | "destroy" => {
+            "Non-listing operations on the root of a K/V v2 mount are not supported.".to_owned()
+        }
+        _ => {
+            let verb = match operation {
+                Operation::Patch => "patch",
+                Operation::Read => "get",
+                Operation::List => "list",
+                Operation::Scan => "scan",
+                Operation::Delete => "delete",
+                _ => "put",
+            };
+            format!(
+                "Invalid path for a versioned K/V secrets engine. See the API docs for the appropriate API endpoints to use. \
+                 If using the OpenBao CLI, use 'bao kv {verb}' for this operation."
+            )
+        }
+    };
+    let mut answer = Answer::raw(404, b"null".to_vec());
+    if let Form::Envelope(envelope) = &mut answer.form {
+        envelope.data = None;
+        envelope.warnings.push(hint);
+    }
+    answer
+}
+
+/// A path that can hold a secret. Empty: nothing is there. Not canonical: no such path.
+pub(in crate::engines) fn key_path(context: &Context<'_>, path: &str) -> Result<Option<Answer>, Refusal> {
+    if path.is_empty() {
+        return Err(Refusal::Absent);
+    }
+    Ok(canonical(path).is_err().then(|| fallback("", context.request.operation)))
+}
+
+/// The authorization for a read, whose record names the alias.
+pub(in crate::engines) fn authorized_read<'a>(context: &Context<'a>) -> Result<Authorization<'a, Read>, Refusal> {
+    let authorization = context.authorization::<Read>()?;
+    if let VersionSelector::Alias(name) = &authorization.operation().version {
+        context.note(|facts| facts.alias = Some(name.clone()));
+    }
+    Ok(authorization)
+}
+
+/// The authorization for a change. The record of one that names a single version has its number.
+pub(in crate::engines) fn authorized_change<'a>(context: &Context<'a>) -> Result<Authorization<'a, Change>, Refusal> {
+    let authorization = context.authorization::<Change>()?;
+    if let Change::DeleteVersions(numbers) | Change::Undelete(numbers) | Change::Destroy(numbers) =
+        authorization.operation()
+        && let [number] = numbers[..]
+    {
+        context.note(|facts| facts.version = u64::try_from(number).ok());
+    }
+    Ok(authorization)
+}
+
+/// Vault's routes do not say why there is no version.
+fn find(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal> {
+    SecretStore::read_version(authorization).map_err(|refusal| match refusal {
+        Refusal::Problem(
+            Problem::SECRET_NOT_FOUND | Problem::SECRET_VERSION_NOT_FOUND | Problem::SECRET_VERSION_DISABLED,
+        ) => Refusal::Absent,
+        other => other,
+    })
+}
+
+fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&DATA_READ)?;
+    let authorization = authorized_read(context)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let FoundVersion { record, version, value } = find(&authorization)?;
+    let answer = if let VersionValue::Live(value) = value {
+        let mut out = Vec::with_capacity(value.expose().len() + 192);
+        render::read(&mut out, Some(value.expose()), &version, &record);
+        Answer::json(out)
+    } else {
+        let mut out = Vec::with_capacity(192);
+        render::read(&mut out, None, &version, &record);
+        Answer::raw(404, out)
+    };
+    Ok(context.with_parameter_warnings(answer, &DATA_READ))
+}
+
+fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&SUBKEYS)?;
+    let authorization = authorized_read(context)?;
+    let depth = context.params.int("depth")?.unwrap_or(0);
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let FoundVersion { record, version, value } = find(&authorization)?;
+    let mut out = Vec::new();
+    let answer = if let VersionValue::Live(value) = value {
+        let tree = subkeys::of(value.expose(), depth).map_err(|error| Refusal::internal(error.to_string()))?;
+        render::subkeys(&mut out, Some(&tree), &version, &record);
+        Answer::json(out)
+    } else {
+        render::subkeys(&mut out, None, &version, &record);
+        Answer::raw(404, out)
+    };
+    Ok(context.with_parameter_warnings(answer, &SUBKEYS))
+}
+
+fn read_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&METADATA_READ)?;
+    let destroyers = context.params.bool("destroyed_by")?.unwrap_or_default();
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?.ok_or(Refusal::Absent)?;
+    let mut out = Vec::with_capacity(512);
+    render::metadata(&mut out, &record, if destroyers { Detail::Destroyers } else { Detail::Usual });
+    Ok(context.with_parameter_warnings(Answer::json(out), &METADATA_READ))
+}
+
+/// Writes and patches.
+async fn write_data(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&DATA)?;
+    let authorization = authorized_change(context)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let render = |applied| match applied {
+        Ok(Applied { record: Some(record), versions }) => {
+            let mut out = Vec::with_capacity(160);
+            if let Some(version) = versions.last().and_then(|number| record.version(*number)) {
+                render::version(&mut out, version, &record);
+            }
+            Ok(context.with_parameter_warnings(Answer::json(out), &DATA))
+        }
+        Ok(_) => Err(Refusal::AbsentSilent),
+        Err(metadata) => Ok(Answer::raw(404, str::into_boxed_bytes(metadata).into_vec())),
+    };
+    let write = |draft: &mut Draft<'_>| match SecretStore::apply(draft, &authorization) {
+        Ok(applied) => Ok(Ok(applied)),
+        Err(ChangeError::CurrentRemoved(metadata)) => Ok(Err(metadata)),
+        Err(error) => Err(silent_if_missing(error)),
+    };
+    context.write_answer(write, render).await
+}
+
+/// A patch of a secret that does not exist gets 404 with an empty body.
+fn silent_if_missing(error: ChangeError) -> Refusal {
+    if matches!(error, ChangeError::Missing) { Refusal::AbsentSilent } else { error.into() }
+}
+
+/// Applies a change whose answer is 204.
+pub(in crate::engines) async fn apply(
+    context: &Context<'_>,
+    authorization: &Authorization<'_, Change>,
+) -> Result<Answer, Refusal> {
+    context.write_answer(|draft| Ok(SecretStore::apply(draft, authorization)?), |_| Ok(Answer::no_content())).await
+}
+
+/// `DELETE` of `data/` and of `metadata/`.
+async fn remove(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<Answer, Refusal> {
+    context.params.check(fields)?;
+    if path.is_empty() {
+        return Ok(Answer::no_content());
+    }
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    apply(context, &authorized_change(context)?).await
+}
+
+/// `delete/`, `undelete/` and `destroy/`.
+async fn versions(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&VERSIONS)?;
+    let authorization = authorized_change(context)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    apply(context, &authorization).await
+}
+
+async fn change_metadata(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    context.params.check(&METADATA)?;
+    let authorization = authorized_change(context)?;
+    if let Some(answer) = key_path(context, path)? {
+        return Ok(answer);
+    }
+    let Change::UpdateMetadata(change, _) = authorization.operation() else {
+        return Err(Refusal::internal("a metadata request was read as another change"));
+    };
+    let warned = || {
+        let warnings = change.warnings(&authorization.mount().kv.unwrap_or_default());
+        context.with_parameter_warnings(Answer::warned(warnings.into_iter().map(str::to_owned).collect()), &METADATA)
+    };
+    if change.is_empty() {
+        return Ok(warned());
+    }
+    context
+        .write_answer(|draft| SecretStore::apply(draft, &authorization).map_err(silent_if_missing), |_| Ok(warned()))
+        .await
+}
+
+fn show_config(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    context.params.check(&CONFIG)?;
+    let mut out = Vec::new();
+    render::config(&mut out, &context.mount()?.kv.unwrap_or_default());
+    Ok(context.with_parameter_warnings(Answer::json(out), &CONFIG))
+}
+
+async fn change_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&CONFIG)?;
+    let change = ConfigChange::from_params(context.params)?;
+    let id = context.mount()?.id;
+    context
+        .write_answer(
+            |draft| {
+                let Some(opened) = draft.get(Table::Mounts, &mounts::key_of(id))? else { return Err(Refusal::Absent) };
+                let mut mount = mounts::decode(opened.body.expose())?;
+                let before = mount.kv;
+                mount.kv = Some(before.unwrap_or_default().with(change));
+                if mount.kv == before { Ok(()) } else { mounts::put(draft, &mount) }
+            },
+            |()| Ok(Answer::no_content()),
+        )
+        .await
+}

@@ -1,0 +1,32 @@
+//! `<mount>/aliases/<path>`: the aliases of a secret. Vault has no such path.
+
+use keyward_wire::answer::Answer;
+use serde_json::{Map, Value, json};
+
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::Lifecycle;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
+use crate::store::ChangeError;
+use crate::store::SecretStore;
+
+/// Shows the version that each alias points to.
+pub(super) fn show(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?.ok_or(Refusal::Absent)?;
+    let aliases: Map<String, Value> =
+        record.aliases.iter().map(|(name, pointer)| (name.to_owned(), json!(pointer.version))).collect();
+    Ok(Answer::data(&json!({ "aliases": aliases, "secret_id": record.id.to_uuid() })))
+}
+
+/// Points an alias to a version.
+pub(super) async fn set(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let authorization = context.authorization::<Change>()?;
+    if let Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) = authorization.operation() {
+        context.note(|facts| (facts.alias, facts.version) = (Some(name.clone()), Some(*version)));
+    }
+    let refusal = |error| if matches!(error, ChangeError::Missing) { Refusal::Absent } else { error.into() };
+    context
+        .write_answer(|draft| SecretStore::apply(draft, &authorization).map_err(refusal), |_| Ok(Answer::no_content()))
+        .await
+}

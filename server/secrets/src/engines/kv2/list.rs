@@ -1,0 +1,59 @@
+//! Lists and scans of names, with paging and the policy's filter.
+
+use keyward_kv::render;
+use keyward_policy::Operation;
+use keyward_wire::answer::Answer;
+
+use super::{DETAILED_METADATA, METADATA};
+use keyward_core::authorization::secret::List;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
+use keyward_core::error::Refusal;
+use crate::store::SecretStore;
+
+/// `LIST metadata/<folder>`, `SCAN metadata/<folder>`.
+///
+/// # Errors
+/// Nothing there.
+pub(super) async fn names(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&METADATA)?;
+    let names = listing::cut(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
+    if let Some(empty) = nothing(context, &names) {
+        return empty.map(|empty| context.with_parameter_warnings(empty, &METADATA));
+    }
+    let mut out = Vec::new();
+    render::keys(&mut out, names.iter().map(String::as_str));
+    Ok(context.with_parameter_warnings(Answer::json(out), &METADATA))
+}
+
+/// The same with the metadata that the caller may read.
+///
+/// # Errors
+/// Nothing there.
+pub(super) async fn detailed(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.params.check(&DETAILED_METADATA)?;
+    let authorization = context.authorization::<List>()?;
+    let names = listing::cut(context, SecretStore::list(&authorization).await?)?;
+    if let Some(empty) = nothing(context, &names) {
+        return empty.map(|empty| context.with_parameter_warnings(empty, &DETAILED_METADATA));
+    }
+    let mut records = Vec::with_capacity(names.len());
+    for name in &names {
+        records.push(SecretStore::listed_record(&authorization, name).await?);
+    }
+    let mut out = Vec::new();
+    render::detailed_keys(&mut out, names.iter().map(String::as_str).zip(records.iter().map(Option::as_ref)));
+    Ok(context.with_parameter_warnings(Answer::json(out), &DETAILED_METADATA))
+}
+
+/// A list of nothing is 404, a scan of nothing an empty answer.
+fn nothing(context: &Context<'_>, names: &[String]) -> Option<Result<Answer, Refusal>> {
+    if !names.is_empty() {
+        return None;
+    }
+    Some(match context.request.operation {
+        Operation::Scan if context.permit.keys_filter().is_some() => Ok(Answer::json(b"{\"keys\":[]}".to_vec())),
+        Operation::Scan => Ok(Answer::json(b"{}".to_vec())),
+        _ => Err(Refusal::Absent),
+    })
+}

@@ -1,0 +1,154 @@
+//! `sys/mounts/<path>/migration`: the secrets of a mount that stand in another store come to stand here, and back.
+//!
+//! They are copied into rows below the mount, which nobody sees as long as the mount is of another kind. Then one command makes it a
+//! mount of KV version 2. Reading order: [`row`] (where it stands), [`work`] (who does it), [`pass`], [`secret`], [`switch`], `back`.
+
+mod back;
+mod pass;
+mod plan;
+mod row;
+mod secret;
+mod source;
+mod switch;
+mod walk;
+mod work;
+
+use std::sync::Arc;
+
+use keyward_core::authorization::secret::OperatorAuthorization;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::mounts::{Closed, Mount, current_at, put};
+use keyward_model::{Id, Table};
+use keyward_state::Draft;
+use keyward_wire::answer::Answer;
+use keyward_wire::gotext::quote;
+use row::{Migration, State};
+use serde_json::{Value, json};
+use source::Source;
+
+pub use self::work::WORKFLOW;
+use crate::engines::kv2;
+use crate::store::SecretStore;
+
+/// Where it stands.
+///
+/// # Errors
+/// The row cannot be read.
+pub fn read(context: &Context<'_>, mount: &Mount) -> Result<Answer, Refusal> {
+    let migration = row::load(context.worker, mount.id)?.unwrap_or_default();
+    Ok(context.with_parameter_warnings(Answer::data(&shown(mount, &migration)), &[]))
+}
+
+fn shown(mount: &Mount, migration: &Migration) -> Value {
+    let mut shown = migration.shown();
+    shown["mount"] = json!(mount.path);
+    shown["here"] = json!(mount.kind == kv2::KIND);
+    shown
+}
+
+/// Begins a step; the leader goes on with it, whoever waits.
+///
+/// # Errors
+/// There is no such step; it is not the turn of this one.
+pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<Answer, Refusal> {
+    let step = context.params.string("step")?.unwrap_or_default();
+    if step == "plan" {
+        check_store(mount)?;
+        let plan = plan::make(&Source::of(context.worker, mount, &mount.kind)?).await?;
+        return Ok(Answer::data(&plan));
+    }
+    let wanted = match &*step {
+        "copy" => State::Copying,
+        "verify" => State::Verifying,
+        "switch" => State::Switching,
+        "back" => State::Returning,
+        "cancel" => State::Cancelling,
+        "finish" => State::Finishing,
+        _ => {
+            return Err(Refusal::malformed(
+                "`step` must be one of plan, copy, verify, switch, back, cancel and finish",
+            ));
+        }
+    };
+    if matches!(wanted, State::Copying | State::Verifying | State::Switching) {
+        check_store(mount)?;
+    }
+    context
+        .write_answer(
+            |draft| {
+                let found = current_at(draft, &mount.path)?.filter(|now| now.id == mount.id && now.kind == mount.kind);
+                let mut mount = found.ok_or_else(Refusal::mount_closed)?;
+                mount.readable()?;
+                let mut migration = row::current(draft, mount.id)?.unwrap_or_default();
+                if migration.state != wanted {
+                    check_turn(&mount, &migration, wanted)?;
+                    if mount.closed.take() == Some(Closed::Moving) {
+                        put(draft, &mount)?;
+                    }
+                    migration.begin(wanted, draft.now());
+                    migration.put(draft, mount.id)?;
+                }
+                Ok(shown(&mount, &migration))
+            },
+            |shown| Ok(Answer::data(&shown)),
+        )
+        .await
+}
+
+/// That the secrets of a mount stand in a store that they can be had from.
+fn check_store(mount: &Mount) -> Result<(), Refusal> {
+    let place = quote(&mount.path);
+    if mount.has_secrets() && mount.is_local() {
+        return Err(Refusal::malformed(format!("the secrets of {place} stand here already")));
+    }
+    if !mount.has_uris() {
+        return Err(Refusal::malformed(format!(
+            "the secrets of {place} have no versions; make it KV version 2 where it stands (`bao kv enable-versioning`), or copy them \
+             with `keyward kv copy`"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether it is the turn of this step.
+fn check_turn(mount: &Mount, migration: &Migration, wanted: State) -> Result<(), Refusal> {
+    let is_here = mount.kind == kv2::KIND;
+    let why = match (wanted, migration.state) {
+        (State::Returning | State::Finishing, _) if migration.before.is_none() => {
+            "the secrets of this mount did not come from another store, or there is no way back any more"
+        }
+        (State::Copying | State::Verifying | State::Switching | State::Cancelling, _) if is_here => {
+            "the secrets of this mount stand here; `back` takes them back to the store, `finish` gives that up"
+        }
+        (State::Cancelling, State::None) => "nothing was copied",
+        (State::Verifying | State::Switching, State::None | State::Copying | State::Cancelling) => {
+            "not all secrets are copied yet"
+        }
+        (_, State::Cancelling | State::Finishing) => "what was copied is being removed; wait until that is done",
+        _ => return Ok(()),
+    };
+    Err(Refusal::malformed(why))
+}
+
+/// Removes what is kept of a migration beside the secrets, as much as `left` and the command take. Whether that was all.
+///
+/// # Errors
+/// A row cannot be read.
+pub fn forget(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool, Refusal> {
+    SecretStore::track_removals(draft, operator(mount), false)?;
+    if !SecretStore::forget_removals(draft, operator(mount), left)? {
+        return Ok(false);
+    }
+    draft.remove(Table::Works, &row::key(mount))?;
+    Ok(true)
+}
+
+/// The authorization for the secrets of a mount that is migrated.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a caller with the right to `sys/mounts/<path>/migration` began each step"
+)]
+const fn operator(mount: Id) -> OperatorAuthorization {
+    OperatorAuthorization::assume(mount)
+}

@@ -1,0 +1,196 @@
+//! One secret on its way from a store into rows of ours, and the comparison of both.
+
+use std::collections::BTreeMap;
+
+use keyward_kv::{Deletion, Imported, ImportedVersion, SecretRecord, Status, to_stored};
+use keyward_model::{Id, SecretBytes, Timestamp};
+use keyward_providers::kv::Metadata;
+use keyward_state::Draft;
+use keyward_wire::json::Raw;
+
+use super::source::Source;
+use keyward_core::error::Refusal;
+use crate::store::ImportedRecord;
+use crate::store::Origin;
+use crate::store::SecretStore;
+use crate::store::canonical;
+
+/// Bytes of values that are fetched of one secret at a time: what is larger comes in pieces.
+const BYTES_AT_ONCE: usize = 4 << 20;
+
+/// What came of a look at a secret.
+pub(super) enum Came {
+    /// It is here as it is there.
+    Same(Size),
+    /// It is new or has changed.
+    Changed(Box<Changed>),
+    /// It is not there.
+    Gone,
+    /// It cannot be kept here, or is not as it should be: why.
+    Noted(String),
+}
+
+/// How many versions a secret has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Size {
+    /// In all.
+    pub versions: u64,
+    /// If its mount says how many it keeps; else 0.
+    pub by_mount: u32,
+}
+
+/// A secret that is new or has changed, with the values that are not here yet.
+pub(super) struct Changed {
+    said: Imported,
+    values: BTreeMap<u64, SecretBytes>,
+    /// Whether these were all.
+    whole: bool,
+    size: Size,
+    /// Versions whose values the store keeps and does not give.
+    deleted: usize,
+}
+
+impl Changed {
+    /// Bytes of the values that came.
+    pub(super) fn bytes(&self) -> usize {
+        self.values.values().map(|value| value.expose().len()).sum()
+    }
+
+    /// Whether nothing of it is still to be fetched.
+    pub(super) fn is_whole(&self) -> bool {
+        self.whole
+    }
+
+    /// How many versions it has.
+    pub(super) fn size(&self) -> Size {
+        self.size
+    }
+
+    /// Versions whose values stay behind: they are deleted there.
+    pub(super) fn left_behind(&self) -> usize {
+        self.deleted
+    }
+
+    /// Puts it in place.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
+        let record =
+            ImportedRecord { metadata: self.said.clone(), values: &self.values, origin: Origin::ExternalStore };
+        SecretStore::import_record(draft, super::operator(mount), path, record)
+    }
+}
+
+/// Looks at a secret there, and fetches what is not here.
+///
+/// # Errors
+/// As the store refuses; the row cannot be read.
+pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refusal> {
+    if canonical(path).is_err() {
+        return Ok(Came::Noted("a secret cannot have this path here: it stays behind".into()));
+    }
+    let Some(found) = source.metadata(path).await? else { return Ok(Came::Gone) };
+    let known = source.local_record(path)?;
+    let now = source.worker.app.barrier.judged_at();
+    let mut said = imported(found);
+    let is_deleted = |version: &ImportedVersion| version.deletion.is_some_and(|at| at <= now);
+    let mut missing = Vec::new();
+    let mut deleted = 0;
+    for version in said.versions.iter_mut().filter(|version| !version.destroyed) {
+        version.blob = version.blob_in(known.as_ref());
+        if version.blob.is_none() && is_deleted(version) {
+            deleted += 1;
+        } else if version.blob.is_none() {
+            missing.push(version.number);
+        }
+    }
+    if missing.is_empty()
+        && let Some(known) = &known
+        && is_same(known, &said, now)
+    {
+        return Ok(Came::Same(size(&said)));
+    }
+    let (mut values, mut bytes, mut left) = (BTreeMap::new(), 0, missing.into_iter());
+    for number in left.by_ref() {
+        // What was deleted or pruned since it was seen is found by the next pass.
+        let Some(value) = source.read(path, number).await? else { continue };
+        let value = to_stored(value.expose());
+        bytes += value.expose().len();
+        values.insert(number, value);
+        if bytes > BYTES_AT_ONCE {
+            break;
+        }
+    }
+    let (left, size): (Vec<u64>, _) = (left.collect(), size(&said));
+    said.versions.retain(|version| !left.contains(&version.number));
+    Ok(Came::Changed(Box::new(Changed { said, values, whole: left.is_empty(), size, deleted })))
+}
+
+/// Compares all of a secret, value by value.
+///
+/// # Errors
+/// As [`fetch`]; a value of ours does not open.
+pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<Came, Refusal> {
+    let noted = |what: &str| Ok(Came::Noted(what.to_owned()));
+    let Some(found) = source.metadata(path).await? else { return noted("is gone from the store since it was copied") };
+    let Some(known) = source.local_record(path)? else { return noted("is not here yet") };
+    let mut said = imported(found);
+    for version in &mut said.versions {
+        version.blob = version.blob_in(Some(&known)).filter(|_| !version.destroyed);
+    }
+    if !is_same(&known, &said, source.worker.app.barrier.judged_at()) {
+        return noted("changed in the store since it was copied");
+    }
+    for version in known.versions.iter().filter(|version| version.status != Status::Destroyed) {
+        let Some(theirs) = source.read(path, version.number).await? else {
+            return noted("changed in the store since it was copied");
+        };
+        if !SecretStore::has_value(source.worker, source.operator, path, version.number, theirs.expose())? {
+            return Ok(Came::Noted(format!("version {} has another value there", version.number)));
+        }
+    }
+    Ok(Came::Same(size(&said)))
+}
+
+/// Whether a record says what the store says, whose versions know their blobs here.
+fn is_same(known: &SecretRecord, said: &Imported, now: Timestamp) -> bool {
+    let mut again = SecretRecord::imported(known.id, said.clone(), now);
+    again.attributes = known.attributes.clone();
+    for (version, known) in again.versions.iter_mut().zip(&known.versions) {
+        // Time alone makes a deletion that was due one that is done.
+        if version.deletion.time() == known.deletion.time() && !matches!(known.deletion, Deletion::None) {
+            version.deletion = known.deletion;
+        }
+    }
+    again == *known
+}
+
+fn size(said: &Imported) -> Size {
+    let by_mount = if said.max_versions > 0 { 0 } else { said.versions.len() };
+    Size { versions: said.versions.len() as u64, by_mount: u32::try_from(by_mount).unwrap_or(u32::MAX) }
+}
+
+fn imported(found: Metadata) -> Imported {
+    let shown = Raw::trusted(&found.shown);
+    let versions = found.versions.iter().map(|version| ImportedVersion {
+        number: version.number,
+        created: version.created,
+        deletion: version.deletion,
+        destroyed: version.destroyed,
+        blob: None,
+    });
+    Imported {
+        created: found.created,
+        updated: found.updated,
+        current: found.current,
+        oldest: found.oldest,
+        versions: versions.collect(),
+        max_versions: found.max_versions,
+        cas_required: found.cas_required,
+        metadata_cas_required: shown.get("metadata_cas_required").is_some_and(|raw| raw.text() == "true"),
+        delete_version_after: found.delete_version_after,
+        metadata_version: shown.get("current_metadata_version").and_then(|raw| raw.text().parse().ok()).unwrap_or(0),
+        custom_metadata: found.custom,
+    }
+}

@@ -1,0 +1,116 @@
+//! The external store of a migration, asked by the server itself.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use keyward_cedar::Action;
+use keyward_core::audit::record::Facts;
+use keyward_core::audit::references;
+use keyward_core::authorization::secret::{
+    Authorization, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
+};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::registry::Registry;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_kv::SecretRecord;
+use keyward_model::SecretBytes;
+use keyward_model::event::EventKind;
+use keyward_providers::Fault;
+use keyward_providers::kv::Metadata;
+
+use crate::store::SecretStore;
+
+/// The external store that a mount uses, or used before the switch.
+pub(super) struct Source<'a> {
+    /// The thread's own parts.
+    pub worker: &'a Worker,
+    /// The mount as a mount of that store.
+    pub mount: Arc<Mount>,
+    /// For the store and for the local rows.
+    pub operator: OperatorAuthorization,
+    /// Reads are not recorded: nobody is shown what they return.
+    unrecorded: RefCell<Facts>,
+}
+
+impl<'a> Source<'a> {
+    /// The store behind a mount, as a mount of `kind`.
+    ///
+    /// # Errors
+    /// Secrets of that kind have no versions.
+    pub(super) fn of(worker: &'a Worker, mount: &Mount, kind: &str) -> Result<Self, Refusal> {
+        let engine = Registry::of(&worker.app).engine(kind).filter(|engine| engine.provider.is_some());
+        let engine = Some(engine.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?);
+        let mount = Arc::new(Mount { kind: kind.to_owned().into(), engine, ..mount.clone() });
+        let unrecorded = RefCell::new(Facts::of_server(&worker.app.barrier));
+        Ok(Self { worker, operator: super::operator(mount.id), mount, unrecorded })
+    }
+
+    fn authorize<'s, O>(&'s self, path: &'s str, operation: O) -> Result<Authorization<'s, O>, Refusal> {
+        self.operator.authorize(self.worker, &self.mount, path, operation, &self.unrecorded)
+    }
+
+    /// The names in a folder, sorted. That of a folder ends with a slash.
+    ///
+    /// # Errors
+    /// As the store refuses.
+    pub(super) async fn list(&self, folder: &str) -> Result<Vec<String>, Refusal> {
+        let mut names = SecretStore::list(&self.authorize(folder, List::Folder)?).await?;
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// The metadata of a secret, if it exists.
+    ///
+    /// # Errors
+    /// As the store refuses.
+    pub(super) async fn metadata(&self, path: &str) -> Result<Option<Metadata>, Refusal> {
+        unless_absent(SecretStore::metadata(&self.authorize(path, ReadMetadata)?).await)
+    }
+
+    /// The value of a version, if the store gives it.
+    ///
+    /// # Errors
+    /// As the store refuses.
+    pub(super) async fn read(&self, path: &str, version: u64) -> Result<Option<SecretBytes>, Refusal> {
+        let read = self.authorize(path, Read::new(VersionSelector::Number(version), Reason::Copy))?;
+        Ok(unless_absent(SecretStore::read(&read).await)?.map(|value| value.data))
+    }
+
+    /// The local record of a secret, if there is one.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub(super) fn local_record(&self, path: &str) -> Result<Option<SecretRecord>, Refusal> {
+        SecretStore::migrated_record(self.worker, self.operator, path)
+    }
+
+    /// Changes a secret in the store, and records the outcome. There is no event: for watchers it changed when it changed here.
+    ///
+    /// # Errors
+    /// As the store refuses; it cannot be recorded.
+    pub(super) async fn change(&self, path: &str, change: Change) -> Result<(), Refusal> {
+        let mut facts = Facts::of_server(&self.worker.app.barrier);
+        let kind = match change.action() {
+            Action::Delete => EventKind::SecretDeleted,
+            Action::Destroy => EventKind::VersionDestroyed,
+            _ => EventKind::VersionCreated,
+        };
+        facts.set(kind, change.action().name(), "kv2");
+        facts.tell_secret(self.mount.references(&*self.worker.app.barrier.keyring()?, path, None));
+        let facts = RefCell::new(facts);
+        let authorization = self.operator.authorize(self.worker, &self.mount, path, change, &facts)?;
+        authorization.record(SecretStore::send(&authorization).await).await.map(drop)
+    }
+}
+
+/// A secret or version that is gone is no error.
+fn unless_absent<T>(found: Result<T, Refusal>) -> Result<Option<T>, Refusal> {
+    match found {
+        Ok(found) => Ok(Some(found)),
+        Err(Refusal::Store(fault)) if matches!(*fault, Fault::Absent | Fault::Deleted(_) | Fault::Destroyed(_)) => {
+            Ok(None)
+        }
+        Err(refusal) => Err(refusal),
+    }
+}

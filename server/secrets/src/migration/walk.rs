@@ -1,0 +1,130 @@
+//! The way through all names of a store, some at a time. It can begin anywhere, and finds what is only here.
+
+use std::collections::HashMap;
+
+use futures_util::future::try_join_all;
+
+use super::source::Source;
+use keyward_core::error::Refusal;
+use crate::store::SecretStore;
+
+/// Folders that are listed at once.
+const FOLDERS_AT_ONCE: usize = 16;
+
+/// A way through the store, in the order of the names.
+#[derive(Debug, Default)]
+pub(super) struct Walk {
+    /// From the root to where it is.
+    way: Vec<Level>,
+    /// Names in folders that come soon.
+    ahead: HashMap<String, Vec<String>>,
+    /// Secrets that are here and not there.
+    gone: Vec<String>,
+}
+
+/// A folder, and what is left of it.
+#[derive(Debug)]
+struct Level {
+    /// Its path with a slash at the end; empty for the root.
+    folder: String,
+    /// Names that are still to be looked at, the next one last.
+    names: Vec<String>,
+}
+
+/// Names of secrets.
+#[derive(Debug, Default)]
+pub(super) struct Names {
+    /// In the store, in order.
+    pub there: Vec<String>,
+    /// Here, and not in the store.
+    pub gone: Vec<String>,
+}
+
+impl Walk {
+    /// From behind `after`, or from the beginning if that is empty.
+    ///
+    /// # Errors
+    /// As the store refuses; sealed.
+    pub(super) async fn from(source: &Source<'_>, after: &str) -> Result<Self, Refusal> {
+        let mut walk = Self::default();
+        walk.enter(source, String::new()).await?;
+        let mut rest = after;
+        while !rest.is_empty() {
+            // Up to this name all is done; the folder of this name is done in part.
+            let cut = rest.find('/').map_or(rest.len(), |slash| slash + 1);
+            let (name, below) = rest.split_at(cut);
+            rest = below;
+            let Some(level) = walk.way.last_mut() else { break };
+            let is_there = level.names.iter().any(|other| other == name);
+            level.names.retain(|other| other.as_str() > name);
+            let folder = format!("{}{name}", level.folder);
+            if rest.is_empty() || !is_there {
+                break;
+            }
+            walk.enter(source, folder).await?;
+        }
+        Ok(walk)
+    }
+
+    /// The next names, about `limit`; none at the end.
+    ///
+    /// # Errors
+    /// As the store refuses; sealed.
+    pub(super) async fn some(&mut self, source: &Source<'_>, limit: usize) -> Result<Names, Refusal> {
+        let mut names = Names::default();
+        while names.there.len() + self.gone.len() < limit {
+            let Some(level) = self.way.last_mut() else { break };
+            match level.names.pop() {
+                None => drop(self.way.pop()),
+                Some(name) if name.ends_with('/') => {
+                    let folder = format!("{}{name}", level.folder);
+                    self.enter(source, folder).await?;
+                }
+                Some(name) => names.there.push(format!("{}{name}", level.folder)),
+            }
+        }
+        names.gone = std::mem::take(&mut self.gone);
+        Ok(names)
+    }
+
+    async fn enter(&mut self, source: &Source<'_>, folder: String) -> Result<(), Refusal> {
+        let mut names = match self.ahead.remove(&folder) {
+            Some(names) => names,
+            None => self.look_ahead(source, &folder).await?,
+        };
+        let local =
+            |folder: &str, recursive| SecretStore::migrated_names(source.worker, source.operator, folder, recursive);
+        for name in local(folder.trim_end_matches('/'), false)? {
+            if names.binary_search(&name).is_ok() {
+                continue;
+            }
+            let path = format!("{folder}{name}");
+            match path.strip_suffix('/') {
+                None => self.gone.push(path),
+                Some(inner) => {
+                    let below = local(inner, true)?;
+                    self.gone.extend(below.into_iter().map(|name| format!("{path}{name}")));
+                }
+            }
+        }
+        // A name that is empty but for its slash would lead back here for ever.
+        names.retain(|name| !name.starts_with('/'));
+        names.reverse();
+        self.way.push(Level { folder, names });
+        Ok(())
+    }
+
+    /// The names in `folder`, with a look into those that come after it.
+    async fn look_ahead(&mut self, source: &Source<'_>, folder: &str) -> Result<Vec<String>, Refusal> {
+        let next = self.way.last().into_iter().flat_map(|level| {
+            let folders = level.names.iter().rev().filter(|name| name.ends_with('/'));
+            folders.map(|name| format!("{}{name}", level.folder))
+        });
+        let next = next.filter(|next| !self.ahead.contains_key(next)).take(FOLDERS_AT_ONCE - 1);
+        let folders: Vec<String> = std::iter::once(folder.to_owned()).chain(next).collect();
+        let mut found = try_join_all(folders.iter().map(|folder| source.list(folder))).await?.into_iter();
+        let names = found.next().unwrap_or_default();
+        self.ahead.extend(folders.into_iter().skip(1).zip(found));
+        Ok(names)
+    }
+}

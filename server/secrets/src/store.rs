@@ -1,0 +1,47 @@
+//! The secret store: the only code that opens values, adds versions, and returns names and metadata.
+//!
+//! Every call takes an [authorization](keyward_core::authorization::secret), and executes the operation in it. The APIs above only
+//! translate requests and render results.
+//!
+//! | module | content |
+//! |---|---|
+//! | `read`, `list`, `search`, `watch` | values, metadata and names |
+//! | `write`, `lifecycle`, `copy`, `restore` | changes |
+//! | `external` | the same for mounts of external stores and files |
+//! | `maintenance`, `migrated` | an operator's work on a whole mount |
+//! | [`lookup`] | facts about a secret that a decision needs |
+//! | `rows` | the stored form; private |
+//!
+//! `clippy.toml` forbids the methods that open and seal values everywhere else, and `tests/tests/architecture.rs` the tables.
+
+pub mod attribution;
+mod copy;
+mod external;
+mod lifecycle;
+mod list;
+pub mod lookup;
+mod maintenance;
+mod migrated;
+mod path;
+mod read;
+mod restore;
+mod rows;
+mod search;
+mod watch;
+mod write;
+
+pub use self::copy::History;
+pub use self::maintenance::{Authors, ImportedRecord, MountWalk, Origin};
+pub use self::migrated::Removed;
+pub use self::path::{canonical, canonical_folder};
+pub use self::read::{FoundVersion, VersionValue};
+pub use self::restore::{BackupMount, RestoreReport};
+pub use self::search::{SearchPage, SearchPosition, SearchQuery};
+pub use self::write::{Applied, ChangeError};
+
+/// The engine name of KV version 2 in the rows of mounts.
+pub const KV2: &str = "kv2";
+
+/// See the module. It has no state of its own: an authorization leads to the worker and the mount.
+#[derive(Debug)]
+pub struct SecretStore;

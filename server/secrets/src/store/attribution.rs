@@ -1,0 +1,50 @@
+//! The caller as the metadata of a secret names it.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::{Session, Token};
+use keyward_core::runtime::worker::Worker;
+use keyward_kv::{Attribution, Client, Deed};
+use keyward_model::Id;
+use sha2::{Digest, Sha256};
+
+/// The format of the data from which on every node reads a record that names somebody.
+const FORMAT: u32 = 2;
+
+/// The author of a change. The default is unknown.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Caller<'a>(Option<(&'a str, Client)>);
+
+impl<'a> Caller<'a> {
+    /// Unknown for the server's own work, and as long as a node of an older release may have to read the record.
+    pub(super) fn of(worker: &Worker, session: Option<&'a Arc<Session>>) -> Result<Self, Refusal> {
+        let Some(session) = session else { return Ok(Self::default()) };
+        if worker.tables()?.format < FORMAT {
+            return Ok(Self::default());
+        }
+        let token = &session.token;
+        Ok(Self(Some((&token.display_name, client(token)))))
+    }
+
+    /// The attribution of an operation by this caller.
+    pub(super) fn did(self, deed: Deed) -> Option<Arc<Attribution>> {
+        self.0.map(|(actor, client)| Arc::new(Attribution::new(actor, client, deed)))
+    }
+}
+
+/// Tokens without an entity are told apart by their policies. A digest, since whoever reads metadata need not know the names
+/// of policies.
+pub fn client(token: &Token) -> Client {
+    if let Some(entity) = token.entity {
+        return Client::Entity(entity);
+    }
+    let mut digest = Sha256::new();
+    for policy in &token.policies {
+        digest.update(policy.len().to_le_bytes());
+        digest.update(policy);
+    }
+    let mut half = [0; 16];
+    half.copy_from_slice(&digest.finalize()[..16]);
+    Client::Policies(Id(half))
+}

@@ -1,0 +1,266 @@
+//! Versions on their way from one secret to another. Each version is authorized by its number, and each value as a payload of
+//! the destination.
+
+use std::collections::BTreeMap;
+
+use keyward_kv::{
+    Attributes, CustomMetadata, Deed, MetadataChange, Resolution, SecretRecord, Selector, Status, to_stored,
+};
+use keyward_model::Timestamp;
+use keyward_providers::Fault;
+use keyward_state::Draft;
+
+use super::write::{self, Applied, ChangeError, Writer, append_version, current_cas, live, save};
+use super::{SecretStore, read, rows};
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::authorization::secret::Versions;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+
+/// The parts of a secret's metadata that a copy needs.
+#[derive(Debug, Default)]
+pub struct History {
+    /// The number of the current version; 0 if there is none.
+    pub current: u64,
+    /// The versions that have a readable value, in ascending order.
+    pub readable: Vec<u64>,
+    /// The versions that are neither deleted nor destroyed. Disabled ones are among them.
+    pub undeleted: Vec<u64>,
+    /// The custom metadata.
+    pub labels: BTreeMap<String, String>,
+}
+
+impl History {
+    fn of(record: SecretRecord, now: Timestamp) -> Self {
+        let undeleted =
+            record.versions.iter().filter(|version| version.status != Status::Destroyed && !version.is_deleted(now));
+        let undeleted: Vec<u64> = undeleted.map(|version| version.number).collect();
+        let is_live = |number: &u64| matches!(record.resolve(Selector::Version(*number), now), Resolution::Live(_));
+        let readable = undeleted.iter().copied().filter(is_live).collect();
+        Self { current: record.current_number(), readable, undeleted, labels: record.custom_metadata }
+    }
+}
+
+impl SecretStore {
+    /// The versions and labels of a secret in any mount with versions.
+    ///
+    /// # Errors
+    /// [`Fault::Absent`], or as an external store refuses.
+    pub async fn history(authorization: &Authorization<'_, ReadMetadata>) -> Result<History, Refusal> {
+        let now = authorization.worker().app.barrier.judged_at();
+        if authorization.mount().is_local() {
+            return Ok(History::of(Self::record(authorization)?.ok_or(Fault::Absent)?, now));
+        }
+        let metadata = Self::metadata(authorization).await?;
+        let kept =
+            metadata.versions.iter().filter(|version| !version.destroyed && version.deletion.is_none_or(|at| at > now));
+        let readable: Vec<u64> = kept.map(|version| version.number).collect();
+        Ok(History { current: metadata.current, undeleted: readable.clone(), readable, labels: metadata.custom })
+    }
+
+    /// Authorizes reading versions by their numbers, for the reason of `read`.
+    ///
+    /// # Errors
+    /// The caller may not read one of them.
+    pub fn authorize_versions<'a>(
+        read: &Authorization<'a, Read>,
+        numbers: impl Iterator<Item = u64>,
+    ) -> Result<BTreeMap<u64, Authorization<'a, Read>>, Refusal> {
+        let mut all: BTreeMap<u64, Authorization<'a, Read>> = BTreeMap::new();
+        for number in numbers {
+            // Derived from one that is pinned already, it needs no second evaluation of the rules.
+            let basis = all.values().next().unwrap_or(read);
+            let pinned = basis.reauthorize(Read::new(VersionSelector::Number(number), read.operation().reason))?;
+            all.insert(number, pinned);
+        }
+        Ok(all)
+    }
+
+    /// Opens the version that `read` names, as all earlier commands leave it. With `metadata` the labels come along, and with
+    /// `all` every other readable version.
+    ///
+    /// # Errors
+    /// The version has no value; the caller may not read another one; the values would not fit into the command.
+    pub fn take_versions(
+        draft: &mut Draft<'_>,
+        read: &Authorization<'_, Read>,
+        metadata: Option<&Authorization<'_, ReadMetadata>>,
+        all: bool,
+    ) -> Result<Versions, Refusal> {
+        write::check_mount(draft, read)?;
+        let (_, record) = rows::current(draft, rows::tree(read)?.mount, read.path())?.ok_or(Fault::Absent)?;
+        rows::check_reason(&record.attributes, read.operation().reason)?;
+        let now = draft.now();
+        let current = live(&record, read::selector(&read.operation().version), now)?.number;
+        read.facts().borrow_mut().version = Some(current);
+        let history =
+            metadata.filter(|metadata| is_same_secret(read, metadata)).map(|_| History::of(record.clone(), now));
+        let others = history.iter().filter(|_| all).flat_map(|history| &history.readable);
+        let others = Self::authorize_versions(read, others.copied().filter(|number| *number != current))?;
+
+        let (mut values, mut bytes) = (Vec::new(), 0);
+        for version in
+            record.versions.iter().filter(|version| version.number == current || others.contains_key(&version.number))
+        {
+            let value = rows::open_in(draft, &record, version)?;
+            bytes += value.expose().len();
+            draft.check_size(bytes)?;
+            values.push((version.number, value));
+        }
+        let (labels, classification) = (history.map(|history| history.labels), record.attributes.classification);
+        Ok(Versions { values, current, keep_numbers: all, labels, classification, cas: None })
+    }
+
+    /// The same from an external store.
+    ///
+    /// # Errors
+    /// As [`SecretStore::take_versions`], or as the store refuses.
+    pub async fn fetch_versions(
+        read: &Authorization<'_, Read>,
+        metadata: Option<&Authorization<'_, ReadMetadata>>,
+        all: bool,
+    ) -> Result<Versions, Refusal> {
+        let history = match metadata.filter(|metadata| is_same_secret(read, metadata)) {
+            Some(metadata) => Some(Self::history(metadata).await?),
+            None => None,
+        };
+        let found = Self::read(read).await?;
+        // A store without versions has one.
+        let current = found.version.as_ref().map_or(1, |version| version.number);
+        let others = history.iter().filter(|_| all).flat_map(|history| &history.readable);
+        let others = Self::authorize_versions(read, others.copied().filter(|number| *number != current))?;
+
+        let bytes_max = read.worker().app.barrier.node().command_bytes_max();
+        let (mut bytes, mut values) = (found.data.expose().len(), vec![(current, to_stored(found.data.expose()))]);
+        for (number, pinned) in &others {
+            let Some(value) = Self::read_unless_gone(pinned).await? else { continue };
+            bytes += value.expose().len();
+            if bytes > bytes_max {
+                return Err(Refusal::EntryTooLarge { bytes, bytes_max });
+            }
+            values.push((*number, value));
+        }
+        values.sort_unstable_by_key(|(number, _)| *number);
+        read.facts().borrow_mut().version = Some(current);
+        let (labels, classification) = (history.map(|history| history.labels), Attributes::UNSET.classification);
+        Ok(Versions { values, current, keep_numbers: all, labels, classification, cas: None })
+    }
+
+    /// A value in its stored form; `None` if the version was deleted or disabled since the history was read.
+    ///
+    /// # Errors
+    /// As [`SecretStore::read`] for any other reason.
+    pub async fn read_unless_gone(
+        read: &Authorization<'_, Read>,
+    ) -> Result<Option<keyward_model::SecretBytes>, Refusal> {
+        match Self::read(read).await {
+            Ok(found) => Ok(Some(to_stored(found.data.expose()))),
+            Err(refusal) if matches!(refusal.problem().status, 404 | 410) => Ok(None),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Checks ahead of a copy that the caller may give the destination these labels. With `must_be_new` the copy fails unless it
+    /// creates the secret.
+    ///
+    /// # Errors
+    /// It may not.
+    pub async fn check_labels(
+        write: &Authorization<'_, Change>,
+        labels: &BTreeMap<String, String>,
+        must_be_new: bool,
+    ) -> Result<(), Refusal> {
+        let (worker, mount) = (write.worker(), write.mount());
+        let present = if must_be_new {
+            None
+        } else if mount.is_local() {
+            rows::record(worker, mount.id, write.path(), SecretRecord::decode_unattributed)?
+                .map(|record| record.custom_metadata)
+        } else {
+            // An external store keeps its labels unless the source has some.
+            write::exists(write).await?.then(BTreeMap::new)
+        };
+        authorize_labels(write, present.as_ref(), labels)
+    }
+}
+
+/// Changing the labels of an existing secret needs the right to its `metadata/` route. A new secret gets them with its first
+/// version, unless a policy or rule refuses that route.
+fn authorize_labels(
+    write: &Authorization<'_, Change>,
+    present: Option<&BTreeMap<String, String>>,
+    labels: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    match present {
+        None if labels.is_empty() => Ok(()),
+        None => write.check_not_refused(&Change::set_labels(labels)),
+        Some(present) if present == labels => Ok(()),
+        Some(_) => write.reauthorize(Change::set_labels(labels))?.check_existence(true),
+    }
+}
+
+fn is_same_secret<O, P>(one: &Authorization<'_, O>, other: &Authorization<'_, P>) -> bool {
+    one.mount().id == other.mount().id && one.path() == other.path()
+}
+
+impl Writer<'_> {
+    /// The caller becomes the author of the new versions.
+    pub(super) fn add_versions(&self, draft: &mut Draft<'_>, versions: &Versions) -> Result<Applied, ChangeError> {
+        if versions.values.is_empty() {
+            return Err(Refusal::internal("a copy was applied without authorizing its values").into());
+        }
+        let found = self.current(draft)?;
+        let present = found.as_ref().map(|(_, record)| record);
+        SecretRecord::check_cas(present, &self.config, versions.cas)?;
+        if present.is_some_and(|present| present.attributes.classification < versions.classification) {
+            let why = "the secret at the destination is classified lower than the source: raise it first";
+            return Err(Refusal::explained(Problem::ACCESS_DENIED, why).into());
+        }
+        if let Some(labels) = &versions.labels {
+            authorize_labels(self.authorization, present.map(|present| &present.custom_metadata), labels)?;
+        }
+        let ((key, record), deed) = match found {
+            Some(found) => (found, Deed::Update),
+            None => {
+                let (key, mut record) = rows::create(draft, self.mount, self.path)?;
+                record.attributes.classification = versions.classification;
+                rows::demand_format(draft, &record.attributes)?;
+                ((key, record), Deed::Create)
+            }
+        };
+        self.append_all(draft, &key, record, deed, versions)
+    }
+
+    pub(super) fn append_all(
+        &self,
+        draft: &mut Draft<'_>,
+        key: &[u8],
+        mut record: SecretRecord,
+        deed: Deed,
+        versions: &Versions,
+    ) -> Result<Applied, ChangeError> {
+        if let Some(labels) = versions.labels.as_ref().filter(|labels| **labels != record.custom_metadata) {
+            let change = MetadataChange {
+                custom_metadata: Some(CustomMetadata::Replace(labels.clone())),
+                metadata_cas: Some(i64::try_from(record.metadata_version).unwrap_or(i64::MAX)),
+                ..MetadataChange::default()
+            };
+            record.apply_metadata(&change, &self.config, draft.now())?;
+        }
+        let keeps_numbers = versions.keep_numbers && record.newest == 0;
+        let mut numbers = Vec::with_capacity(versions.values.len());
+        for (number, value) in &versions.values {
+            if keeps_numbers {
+                record.newest = number.saturating_sub(1);
+            }
+            let status = if *number <= versions.current { Status::Current } else { Status::Pending };
+            let (cas, new) = (current_cas(&record), (status, self.caller.did(deed)));
+            numbers.push(append_version(draft, &mut record, &self.config, cas, new, value.expose())?);
+        }
+        save(draft, key, record, numbers)
+    }
+}

@@ -1,0 +1,236 @@
+//! Secrets in external stores and files: the only calls of a [`Provider`].
+
+#![expect(clippy::disallowed_methods, reason = "each call here has an authorization")]
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Instant;
+
+use keyward_core::authorization::secret::{Authorization, Change, List, Read, ReadMetadata, VersionSelector};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::pep;
+use keyward_core::pipeline::provider::Provider;
+use keyward_core::pipeline::provider::outgoing::{Outgoing, Sent};
+use keyward_core::runtime::events::tell_place;
+use keyward_kv::Verb;
+use keyward_model::SecretBytes;
+use keyward_model::event::EventOutcome;
+use keyward_providers::Fault;
+use keyward_providers::kv::{self, Changed, Metadata, Value, Which};
+use keyward_state::Draft;
+
+use super::write::with_key;
+use super::{SecretStore, canonical_folder};
+
+/// How often a key is merged again because somebody else wrote meanwhile.
+const MERGES_MAX: usize = 3;
+
+impl SecretStore {
+    /// Sends a change to an external store, after an audit record of the intent. The caller records the outcome.
+    ///
+    /// # Errors
+    /// The mount takes no changes now; `create` against `update`; as the store refuses.
+    pub async fn send(authorization: &Authorization<'_, Change>) -> Result<Changed, Refusal> {
+        let (provider, worker) = (provider(authorization)?, authorization.worker());
+        provider.check_writable()?;
+        let _in_flight = register(authorization)?;
+        Self::check_existence(authorization).await?;
+        let cas = |cas: &Option<i64>| match *cas {
+            // The store checks that nobody created the secret since it was looked for.
+            None | Some(0) if authorization.is_create_only() && authorization.mount().has_uris() => Ok(Some(0)),
+            Some(_) if authorization.is_create_only() => Err(Fault::CasMismatch),
+            // No version has a negative number.
+            cas => cas.map(u64::try_from).transpose().map_err(|_| Fault::CasMismatch),
+        };
+        let versions = match authorization.operation() {
+            Change::DeleteVersions(given) | Change::Undelete(given) | Change::Destroy(given) => numbers(given),
+            _ => Vec::new(),
+        };
+        let change = match authorization.operation() {
+            Change::Write { data, cas: expected, .. } => kv::Change::Write { data, cas: cas(expected)? },
+            Change::Patch { data, cas: expected } => kv::Change::Patch { data, cas: cas(&expected.clone()?)? },
+            Change::SetKey { key, value, cas: expected } => {
+                return set_key(authorization, &*provider, key, value, cas(expected)?).await;
+            }
+            Change::DeleteCurrent => kv::Change::Delete(None),
+            Change::DeleteVersions(_) => kv::Change::Delete(Some(&versions)),
+            Change::Undelete(_) => kv::Change::Undelete(&versions),
+            Change::Destroy(_) => kv::Change::Destroy(&versions),
+            Change::Remove => kv::Change::Remove,
+            Change::ForwardMetadata(settings, verb) => kv::Change::Describe { settings, patch: *verb == Verb::Patch },
+            Change::ForwardConfig(settings) => {
+                record_intent(authorization).await?;
+                return timed(authorization, provider.configure(worker, settings)).await;
+            }
+            Change::Create { .. }
+            | Change::AddVersions(_)
+            | Change::DeleteAll
+            | Change::UpdateMetadata(..)
+            | Change::Lifecycle(_) => return Err(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED)),
+        };
+        send(authorization, &*provider, change).await
+    }
+
+    /// Gives a secret in an external store the labels of its source, as a part of a copy.
+    ///
+    /// # Errors
+    /// The caller may not: see [`SecretStore::check_labels`]. As the store refuses.
+    pub async fn send_labels(
+        write: &Authorization<'_, Change>,
+        labels: &BTreeMap<String, String>,
+        is_new: bool,
+    ) -> Result<Changed, Refusal> {
+        Self::check_labels(write, labels, is_new).await?;
+        let (provider, _in_flight) = (provider(write)?, register(write)?);
+        let settings = &serde_json::json!({ "custom_metadata": labels }).to_string();
+        send(write, &*provider, kv::Change::Describe { settings, patch: false }).await
+    }
+
+    /// Records the outcome of a change in an external store. That of a success goes into the log, so that watchers on every node
+    /// learn of it.
+    ///
+    /// # Errors
+    /// The refusal in `outcome`, or that it cannot be recorded.
+    pub async fn record_sent(
+        authorization: &Authorization<'_, Change>,
+        outcome: Result<Changed, Refusal>,
+    ) -> Result<Changed, Refusal> {
+        let announce = |draft: &mut Draft<'_>| tell_place(draft, authorization.mount().id, authorization.path());
+        if outcome.is_ok() && authorization.worker().write(authorization.facts(), announce).await.is_ok() {
+            return outcome;
+        }
+        authorization.record(outcome).await
+    }
+
+    /// The configuration of an external store's mount: JSON text.
+    ///
+    /// # Errors
+    /// As the store refuses.
+    pub async fn external_config(authorization: &Authorization<'_, ReadMetadata>) -> Result<Box<str>, Refusal> {
+        timed(authorization, provider(authorization)?.config(authorization.worker())).await
+    }
+}
+
+pub(super) async fn read(authorization: &Authorization<'_, Read>) -> Result<Value, Refusal> {
+    let which = match &authorization.operation().version {
+        VersionSelector::Number(number) => Which::Version(*number),
+        VersionSelector::Alias(name) if name != "current" => {
+            return Err(Refusal::Problem(Problem::VERSION_NOT_SUPPORTED));
+        }
+        VersionSelector::Current | VersionSelector::Alias(_) => Which::Current,
+    };
+    let provider = provider(authorization)?;
+    let value = timed(authorization, provider.read(authorization.worker(), authorization.path(), which)).await?;
+    if let Some(version) = &value.version {
+        authorization.facts().borrow_mut().version = Some(version.number);
+    }
+    if authorization.operation().key.is_some() && !value.data.expose().starts_with(b"{") {
+        return Err(Fault::Protocol("its value is no JSON object".into()).into());
+    }
+    Ok(value)
+}
+
+pub(super) async fn metadata(authorization: &Authorization<'_, ReadMetadata>) -> Result<Metadata, Refusal> {
+    timed(authorization, provider(authorization)?.metadata(authorization.worker(), authorization.path())).await
+}
+
+pub(super) async fn list(authorization: &Authorization<'_, List>) -> Result<Vec<String>, Refusal> {
+    // The server's own listings go where the store's names lead.
+    if authorization.session().is_some() && canonical_folder(authorization.path()).is_none() {
+        return Err(Fault::Absent.into());
+    }
+    timed(authorization, provider(authorization)?.list(authorization.worker(), authorization.path())).await
+}
+
+pub(super) async fn exists(authorization: &Authorization<'_, Change>) -> Result<bool, Refusal> {
+    timed(authorization, provider(authorization)?.exists(authorization.worker(), authorization.path())).await
+}
+
+fn provider<O>(authorization: &Authorization<'_, O>) -> Result<Rc<dyn Provider>, Refusal> {
+    let mount = authorization.mount();
+    mount.readable()?;
+    let provider =
+        Engine::of(mount).and_then(|engine| engine.provider.or(engine.elsewhere.map(|store| store.provider)));
+    provider.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?(authorization.worker(), mount)
+}
+
+/// Notes in the audit record how long the store took.
+async fn timed<O, T>(authorization: &Authorization<'_, O>, call: impl Future<Output = T>) -> T {
+    let began = Instant::now();
+    let result = call.await;
+    authorization.facts().borrow_mut().tell_latency(began);
+    result
+}
+
+/// No version has a number below 1.
+fn numbers(given: &[i64]) -> Vec<u64> {
+    given.iter().filter_map(|number| u64::try_from(*number).ok()).filter(|number| *number > 0).collect()
+}
+
+/// Counts a caller's change as in flight, so that the switch of a migration waits for it.
+fn register<'a>(authorization: &Authorization<'a, Change>) -> Result<Option<Sent<'a>>, Refusal> {
+    let (worker, mount) = (authorization.worker(), authorization.mount());
+    if authorization.session().is_none() {
+        return Ok(None);
+    }
+    // Counted before the mount is checked: a switch closes the mount and then waits, so it misses none.
+    let in_flight = worker.app.state::<Outgoing>().begin(mount.id, authorization.path());
+    let tables = worker.tables()?;
+    let now = tables.mounts.iter().find(|now| now.id == mount.id).ok_or_else(Refusal::mount_closed)?;
+    now.serving()?;
+    if now.kind == mount.kind { Ok(Some(in_flight)) } else { Err(Refusal::mount_closed()) }
+}
+
+/// No command carries the record of a change in an external store, so it is made durable before.
+async fn record_intent(authorization: &Authorization<'_, Change>) -> Result<(), Refusal> {
+    let (worker, facts) = (authorization.worker(), authorization.facts());
+    // WHY: no command would fail if another node led by now, under other policies.
+    pep::confirm(worker, facts).await?;
+    let recorded = worker.record(&facts.borrow(), EventOutcome::Intent, None);
+    recorded.await?;
+    facts.borrow_mut().progress.begun = true;
+    Ok(())
+}
+
+async fn send(
+    authorization: &Authorization<'_, Change>,
+    provider: &dyn Provider,
+    change: kv::Change<'_>,
+) -> Result<Changed, Refusal> {
+    record_intent(authorization).await?;
+    let changed = timed(authorization, provider.change(authorization.worker(), authorization.path(), change)).await?;
+    if changed.version.is_some() {
+        authorization.facts().borrow_mut().version = changed.version;
+    }
+    Ok(changed)
+}
+
+/// Reads the other keys, and writes all of them unless somebody else wrote meanwhile. They never leave the store.
+async fn set_key(
+    authorization: &Authorization<'_, Change>,
+    provider: &dyn Provider,
+    key: &str,
+    value: &SecretBytes,
+    expected: Option<u64>,
+) -> Result<Changed, Refusal> {
+    let mut merges = 0;
+    loop {
+        let read = provider.read(authorization.worker(), authorization.path(), Which::Current);
+        let (before, current) = match timed(authorization, read).await {
+            Ok(found) => (found.data, found.version.map(|version| version.number)),
+            Err(Refusal::Store(fault)) if *fault == Fault::Absent => (SecretBytes::new(b"{}".to_vec()), Some(0)),
+            Err(refusal) => return Err(refusal),
+        };
+        if expected.is_some() && expected != current {
+            return Err(Fault::CasMismatch.into());
+        }
+        let data = &with_key(&before, key, value)?;
+        match send(authorization, provider, kv::Change::Write { data, cas: current }).await {
+            Err(Refusal::Store(fault)) if *fault == Fault::CasMismatch && expected.is_none() && merges < MERGES_MAX => {
+                merges += 1;
+            }
+            sent => return sent,
+        }
+    }
+}

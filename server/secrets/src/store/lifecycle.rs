@@ -1,0 +1,90 @@
+//! Changes of aliases, of the status of versions, and of attributes.
+
+use keyward_core::authorization::secret::{Change, Lifecycle};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
+use keyward_kv::{Attributes, Deed, Scope, SecretRecord};
+use keyward_state::Draft;
+
+use super::rows;
+use super::write::{Applied, ChangeError, Writer};
+
+impl Writer<'_> {
+    pub(super) fn lifecycle(&self, draft: &mut Draft<'_>, change: &Lifecycle) -> Result<Applied, ChangeError> {
+        let deed = match change {
+            Lifecycle::Destroy(_) => Deed::Destroy,
+            Lifecycle::Delete(_) => Deed::Delete,
+            Lifecycle::Undelete(_) => Deed::Undelete,
+            _ => Deed::Update,
+        };
+        let applied = self.update_if_present(draft, deed, |draft, record| self.transition(draft, record, change))?;
+        if applied.record.is_some() { Ok(applied) } else { Err(ChangeError::Missing) }
+    }
+
+    fn transition(
+        &self,
+        draft: &mut Draft<'_>,
+        record: &mut SecretRecord,
+        change: &Lifecycle,
+    ) -> Result<(), ChangeError> {
+        let (now, config) = (draft.now(), &self.config);
+        match *change {
+            Lifecycle::SetAlias { version, expected, demote: Some(demote), .. } => {
+                record.promote(version, expected, demote, now)?;
+            }
+            Lifecycle::SetAlias { ref name, version, expected, demote: None } => {
+                record.set_alias(name, version, expected, now)?;
+            }
+            Lifecycle::RemoveAlias { ref name, expected } => record.remove_alias(name, expected)?,
+            Lifecycle::Disable(number, how) => record.disable(number, how, now)?,
+            Lifecycle::Enable(number) => {
+                record.enable(number, now)?;
+                let status = record.version(number).map(|version| version.status.name());
+                self.authorization.facts().borrow_mut().version_status = status;
+            }
+            Lifecycle::Destroy(number) => {
+                let retention = i64::from(self.authorization.worker().app.config.lifecycle.retention_min_s);
+                if let Some(blob) = record.destroy_version(number, retention, now)? {
+                    draft.erase_version(blob);
+                }
+            }
+            Lifecycle::Delete(scope @ Scope::Version(_)) => record.soft_delete(scope, now)?,
+            Lifecycle::Undelete(scope @ Scope::Version(_)) => record.soft_undelete(scope, config, now)?,
+            Lifecycle::Delete(scope) => {
+                self.change_deletions(record, Change::DeleteVersions, |record| record.soft_delete(scope, now))?;
+            }
+            Lifecycle::Undelete(scope) => {
+                self.change_deletions(record, Change::Undelete, |record| record.soft_undelete(scope, config, now))?;
+            }
+            Lifecycle::SetOwner(ref team) => {
+                let attributes = Attributes { owner_team: Some(team.clone()), ..record.attributes.clone() };
+                set_attributes(draft, record, attributes)?;
+            }
+            Lifecycle::Classify { classification, egress_only } => {
+                let egress_only = egress_only.unwrap_or(record.attributes.egress_only);
+                let attributes = Attributes { classification, egress_only, ..record.attributes.clone() };
+                set_attributes(draft, record, attributes)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn set_attributes(draft: &mut Draft<'_>, record: &mut SecretRecord, attributes: Attributes) -> Result<(), Refusal> {
+    if attributes != record.attributes {
+        demand_attributes(draft)?;
+        (record.attributes, record.updated) = (attributes, draft.now());
+    }
+    Ok(())
+}
+
+/// Makes sure that every member can read a record with attributes, with the native API's message.
+pub(super) fn demand_attributes(draft: &mut Draft<'_>) -> Result<(), Refusal> {
+    formats::demand(draft, rows::ATTRIBUTES_FORMAT).map_err(|refusal| match refusal {
+        Refusal::Malformed(_) => Refusal::explained(
+            Problem::INVALID_FIELD,
+            "not every member of the cluster can store this yet: upgrade keyward there; `keyward operator formats` shows where",
+        ),
+        other => other,
+    })
+}

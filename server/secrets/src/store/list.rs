@@ -1,0 +1,92 @@
+//! Listings. Names leave the store only after the filters of the caller's policies.
+
+use keyward_kv::SecretRecord;
+use keyward_providers::Fault;
+use tokio::task::coop::consume_budget;
+
+use super::path::join;
+use super::{SecretStore, canonical_folder, external, rows};
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::List;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::error::Refusal;
+
+impl SecretStore {
+    /// The sorted names in a folder of any mount; none if it is empty. Those of subfolders end with a slash. A recursive listing,
+    /// which external stores do not have, has the relative paths of secrets only.
+    ///
+    /// # Errors
+    /// Sealed, a row cannot be read, or as an external store refuses.
+    pub async fn list(authorization: &Authorization<'_, List>) -> Result<Vec<String>, Refusal> {
+        let names = match (canonical_folder(authorization.path()), authorization.operation()) {
+            _ if !authorization.mount().is_local() => match external::list(authorization).await {
+                Err(Refusal::Store(fault)) if *fault == Fault::Absent => Vec::new(),
+                names => names?,
+            },
+            (None, _) => Vec::new(),
+            (Some(top), List::Folder) if !authorization.includes_metadata() => stored_names(authorization, top)?,
+            (Some(top), List::Folder) => visible_names(authorization, top).await?,
+            (Some(top), List::Recursive) => scan(authorization, top).await?,
+        };
+        authorization.filter_names(names).await
+    }
+
+    /// The record of a secret in a listing, if the caller may read its metadata. `name` is relative to the listed folder.
+    ///
+    /// # Errors
+    /// Sealed, or the row cannot be read.
+    pub async fn listed_record(
+        authorization: &Authorization<'_, List>,
+        name: &str,
+    ) -> Result<Option<SecretRecord>, Refusal> {
+        // Rules may be evaluated for each name.
+        consume_budget().await;
+        let (mount, path) = (authorization.mount(), format!("{}{name}", authorization.path()));
+        let Some(authorizer) = authorization.authorizer().filter(|_| !name.ends_with('/')) else { return Ok(None) };
+        if let Some(readable) = authorizer.try_authorize(mount, &path, ReadMetadata)? {
+            return Self::record(&readable);
+        }
+        if authorization.grants_metadata() && !authorizer.is_refused(mount, &path, &ReadMetadata)? {
+            return rows::record(authorization.worker(), mount.id, &path, SecretRecord::decode);
+        }
+        Ok(None)
+    }
+}
+
+fn stored_names(authorization: &Authorization<'_, List>, folder: &str) -> Result<Vec<String>, Refusal> {
+    let worker = authorization.worker();
+    Ok(rows::tree(authorization)?.list(&*worker.app.barrier.keyring()?, worker.reader(), folder)?)
+}
+
+/// The names in a folder, as far as its own `LIST` would show them.
+///
+/// As in OpenBao, an ACL rule that allows the request covers the folders below without a `list` on each, unless a policy or a
+/// rule refuses one.
+async fn visible_names(authorization: &Authorization<'_, List>, folder: &str) -> Result<Vec<String>, Refusal> {
+    let Some(authorizer) = authorization.authorizer() else { return stored_names(authorization, folder) };
+    let (mount, listed) = (authorization.mount(), join(folder, ""));
+    match authorizer.try_authorize(mount, &listed, List::Folder)? {
+        Some(own) => own.filter_names(stored_names(authorization, folder)?).await,
+        None if authorization.is_by_acl() && !authorizer.is_refused(mount, &listed, &List::Folder)? => {
+            stored_names(authorization, folder)
+        }
+        None => Ok(Vec::new()),
+    }
+}
+
+async fn scan(authorization: &Authorization<'_, List>, top: &str) -> Result<Vec<String>, Refusal> {
+    let (mut secrets, mut folders) = (Vec::new(), vec![String::new()]);
+    while let Some(below) = folders.pop() {
+        consume_budget().await;
+        let folder = join(top, &below);
+        for name in visible_names(authorization, folder.trim_end_matches('/')).await? {
+            let path = join(&below, &name);
+            match path.strip_suffix('/') {
+                Some(inner) => folders.push(inner.to_owned()),
+                None => secrets.push(path),
+            }
+        }
+    }
+    secrets.sort_unstable();
+    Ok(secrets)
+}

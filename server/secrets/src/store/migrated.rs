@@ -1,0 +1,243 @@
+//! The local rows of a mount that is migrated from an external store. While the mount may go back, the store tracks which secrets
+//! changed here and which were removed.
+
+use std::collections::BTreeMap;
+
+use keyward_core::authorization::secret::{OperatorAuthorization, Reason};
+use keyward_core::error::Refusal;
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::Keyring;
+use keyward_kv::{Attributes, SecretRecord, Status, from_stored, to_stored};
+use keyward_model::{Id, SecretBytes, Table, Timestamp};
+use keyward_state::draft::open;
+use keyward_state::error::{integrity, storage};
+use keyward_state::{Columns, Draft};
+use serde::{Deserialize, Serialize};
+
+use super::{SecretStore, rows};
+
+/// The group of a record's row while it equals the external store's. Every change writes the row without it.
+const UNCHANGED: &[u8] = b"as it came";
+
+/// A secret that was removed here and still exists in the external store.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Removed {
+    /// Its newest version when it was removed.
+    pub newest: u64,
+    /// When the external store created it.
+    pub created: Timestamp,
+}
+
+impl SecretStore {
+    /// The local record of a secret.
+    ///
+    /// # Errors
+    /// Sealed, or the row cannot be read.
+    pub fn migrated_record(
+        worker: &Worker,
+        operator: OperatorAuthorization,
+        path: &str,
+    ) -> Result<Option<SecretRecord>, Refusal> {
+        rows::record(worker, operator.mount(), path, SecretRecord::decode)
+    }
+
+    /// The local names in a folder, which is given without its slash. With `recursive`, the paths of all secrets below it.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn migrated_names(
+        worker: &Worker,
+        operator: OperatorAuthorization,
+        folder: &str,
+        recursive: bool,
+    ) -> Result<Vec<String>, Refusal> {
+        let (tree, keys, reader) = (rows::records(operator.mount()), worker.app.barrier.keyring()?, worker.reader());
+        Ok(if recursive { tree.scan(&keys, reader, folder)? } else { tree.list(&keys, reader, folder)? })
+    }
+
+    /// Whether a local version has this value. The local value does not leave the store.
+    ///
+    /// # Errors
+    /// The version has no value, or it does not open.
+    pub fn has_value(
+        worker: &Worker,
+        operator: OperatorAuthorization,
+        path: &str,
+        number: u64,
+        value: &[u8],
+    ) -> Result<bool, Refusal> {
+        let (stored, _) = open_version(worker, operator, path, number)?;
+        Ok(stored.expose() == to_stored(value).expose())
+    }
+
+    /// Opens a local version in order to write it to the external store. Deleted and disabled versions open, too.
+    ///
+    /// # Errors
+    /// The secret's attributes forbid an export; the version has no value.
+    pub fn export(
+        worker: &Worker,
+        operator: OperatorAuthorization,
+        path: &str,
+        number: u64,
+    ) -> Result<SecretBytes, Refusal> {
+        let (stored, attributes) = open_version(worker, operator, path, number)?;
+        rows::check_reason(&attributes, Reason::Export)?;
+        Ok(from_stored(stored))
+    }
+
+    /// Why an external store, which keeps no attributes, would protect a secret less than this server does. With
+    /// `rules_read_attributes`, any attribute may be what a rule forbids by.
+    pub fn export_conflict(attributes: &Attributes, rules_read_attributes: bool) -> Option<&'static str> {
+        if attributes.egress_only {
+            Some("is egressOnly, which the store cannot enforce")
+        } else if rows::check_reason(attributes, Reason::Export).is_err() {
+            Some("has a classification above 2, which the store cannot keep")
+        } else if rules_read_attributes && *attributes != Attributes::UNSET {
+            Some("has an owner or a classification that rules depend on, which the store cannot keep")
+        } else {
+            None
+        }
+    }
+
+    /// Whether a secret changed here since it was copied, or has attributes, which the external store does not know.
+    ///
+    /// # Errors
+    /// Sealed, or the row cannot be read.
+    pub fn differs_from_source(worker: &Worker, operator: OperatorAuthorization, path: &str) -> Result<bool, Refusal> {
+        let keys = worker.app.barrier.keyring()?;
+        let key = rows::records(operator.mount()).key(&keys, path);
+        let Some(row) = worker.reader().row(Table::Secrets, &key).map_err(storage)? else { return Ok(false) };
+        Ok(row.group != UNCHANGED
+            || rows::open_record(&keys, &row, SecretRecord::decode_unattributed)?.attributes != Attributes::UNSET)
+    }
+
+    /// Notes that the external store has a secret as `exported` says, unless it changed here meanwhile.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn mark_exported(
+        draft: &mut Draft<'_>,
+        operator: OperatorAuthorization,
+        path: &str,
+        exported: &SecretRecord,
+    ) -> Result<(), Refusal> {
+        match rows::current(draft, operator.mount(), path)? {
+            Some((key, record)) if record == *exported => put_unchanged(draft, &key, &record),
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes the local copy of a secret, without an event and without a note for the way back.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn discard(draft: &mut Draft<'_>, operator: OperatorAuthorization, path: &str) -> Result<(), Refusal> {
+        rows::erase(draft, rows::records(operator.mount()), path)
+    }
+
+    /// Starts or stops noting which secrets of a mount are removed.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn track_removals(draft: &mut Draft<'_>, operator: OperatorAuthorization, track: bool) -> Result<(), Refusal> {
+        let key = tracking_key(operator.mount());
+        Ok(if track {
+            draft.put(Table::Works, &key, Columns::default(), b"")
+        } else {
+            draft.remove(Table::Works, &key)
+        }?)
+    }
+
+    /// The noted removals, by path.
+    ///
+    /// # Errors
+    /// Sealed, or a row cannot be read.
+    pub fn removals(worker: &Worker, operator: OperatorAuthorization) -> Result<BTreeMap<String, Removed>, Refusal> {
+        let keys = worker.app.barrier.keyring()?;
+        let parent = removals_prefix(&keys, operator.mount());
+        let rows = worker.reader().children(Table::Works, &parent.0, None, usize::MAX).map_err(storage)?;
+        let removals = rows.into_iter().map(|row| {
+            let name =
+                keys.names().open(parent, row.key.get(parent.0.len()..).unwrap_or_default()).map_err(integrity)?;
+            let removed = serde_json::from_slice(open(&keys, Table::Works, &row)?.body.expose());
+            let removed = removed.map_err(|error| Refusal::damaged("row of a removed secret", error))?;
+            Ok((String::from_utf8_lossy(&name).into_owned(), removed))
+        });
+        removals.collect()
+    }
+
+    /// Forgets the removal of one secret.
+    ///
+    /// # Errors
+    /// The row cannot be read.
+    pub fn forget_removal(draft: &mut Draft<'_>, operator: OperatorAuthorization, path: &str) -> Result<(), Refusal> {
+        let key = removal_key(draft.keyring(), operator.mount(), path);
+        Ok(draft.remove(Table::Works, &key)?)
+    }
+
+    /// Forgets up to `left` removals, as many as fit into the command, and counts `left` down. Returns whether that was all.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub fn forget_removals(
+        draft: &mut Draft<'_>,
+        operator: OperatorAuthorization,
+        left: &mut usize,
+    ) -> Result<bool, Refusal> {
+        let parent = removals_prefix(draft.keyring(), operator.mount());
+        for key in draft.keys_below(Table::Works, &parent.0, None, left.saturating_add(1))? {
+            if *left == 0 || !draft.has_room(0) {
+                return Ok(false);
+            }
+            draft.remove(Table::Works, &key)?;
+            *left -= 1;
+        }
+        Ok(true)
+    }
+}
+
+fn open_version(
+    worker: &Worker,
+    operator: OperatorAuthorization,
+    path: &str,
+    number: u64,
+) -> Result<(SecretBytes, Attributes), Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let changed = || Refusal::Unavailable("a secret changed while it was migrated".into());
+    let found =
+        rows::find(worker, &keys, operator.mount(), path, SecretRecord::decode_unattributed)?.ok_or_else(changed)?;
+    let version =
+        found.record.version(number).filter(|version| version.status != Status::Destroyed).ok_or_else(changed)?;
+    Ok((found.open(&keys, version)?, found.record.attributes))
+}
+
+pub(super) fn put_unchanged(draft: &mut Draft<'_>, key: &[u8], record: &SecretRecord) -> Result<(), Refusal> {
+    rows::put_in_group(draft, key, record, UNCHANGED)
+}
+
+/// Notes that a secret is about to be removed, if the removals of its mount are tracked.
+pub(super) fn remember_removal(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
+    if !draft.exists(Table::Works, &tracking_key(mount))? {
+        return Ok(());
+    }
+    let Some((_, record)) = rows::current(draft, mount, path)? else { return Ok(()) };
+    let key = removal_key(draft.keyring(), mount, path);
+    if draft.exists(Table::Works, &key)? {
+        return Ok(()); // removed and created again: the external store has the first one
+    }
+    let removed = Removed { newest: record.newest, created: record.created };
+    let body = serde_json::to_vec(&removed).map_err(|error| Refusal::internal(error.to_string()))?;
+    Ok(draft.put(Table::Works, &key, Columns::default(), &body)?)
+}
+
+fn tracking_key(mount: Id) -> Vec<u8> {
+    [b"back/", &mount.0[..]].concat()
+}
+
+fn removals_prefix(keyring: &Keyring, mount: Id) -> Id {
+    keyring.names().folder(mount, b"\0removed")
+}
+
+fn removal_key(keyring: &Keyring, mount: Id, path: &str) -> Vec<u8> {
+    keyring.names().key(removals_prefix(keyring, mount), path.as_bytes())
+}

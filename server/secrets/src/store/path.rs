@@ -1,0 +1,25 @@
+//! The one spelling of a secret's path.
+
+use keyward_core::error::Refusal;
+
+/// Checks that a path has no empty segment and no trailing slash.
+///
+/// # Errors
+/// [`Refusal::Absent`]: nothing can be stored under such a path.
+pub fn canonical(path: &str) -> Result<(), Refusal> {
+    if path.is_empty() || path.split('/').any(str::is_empty) { Err(Refusal::Absent) } else { Ok(()) }
+}
+
+/// A folder without its slash; empty for the whole mount. `None` if nothing can be stored below it.
+///
+/// WHY: the policy judged the path as it came. An escaped slash is an empty segment of it, and not another name for the folder
+/// around it.
+pub fn canonical_folder(path: &str) -> Option<&str> {
+    let folder = path.strip_suffix('/').unwrap_or(path);
+    (path.is_empty() || canonical(folder).is_ok()).then_some(folder)
+}
+
+/// The path of `name` in a folder that is given without its slash.
+pub(super) fn join(folder: &str, name: &str) -> String {
+    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+}

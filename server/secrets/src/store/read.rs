@@ -1,0 +1,189 @@
+//! Reads of values and metadata.
+
+use keyward_kv::render::{self, Detail};
+use keyward_kv::{Resolution, SecretRecord, Selector, Status, Version, from_stored};
+use keyward_model::{SecretBytes, Table};
+use keyward_providers::Fault;
+use keyward_providers::kv::{self, Metadata, Value};
+use keyward_wire::json::Raw;
+
+use super::{KV2, SecretStore, canonical, external, rows};
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+
+/// A version of a KV version 2 secret that this server stores.
+#[derive(Debug)]
+pub struct FoundVersion {
+    /// The secret, without who changed it.
+    pub record: SecretRecord,
+    /// The version.
+    pub version: Version,
+    /// Its value.
+    pub value: VersionValue,
+}
+
+/// The value of a version, or the reason why it has none.
+#[derive(Debug)]
+pub enum VersionValue {
+    /// JSON text: the whole object, or the value of the authorized key.
+    Live(SecretBytes),
+    /// It is soft-deleted.
+    Deleted,
+    /// It is erased.
+    Destroyed,
+}
+
+impl SecretStore {
+    /// Reads a version of a KV version 2 secret that this server stores.
+    ///
+    /// # Errors
+    /// The problems `SECRET_NOT_FOUND`, `SECRET_VERSION_NOT_FOUND`, `SECRET_VERSION_DISABLED` and `SECRET_KEY_NOT_FOUND`; the
+    /// secret's attributes forbid the reason.
+    pub fn read_version(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal> {
+        let (worker, read) = (authorization.worker(), authorization.operation());
+        let keys = worker.app.barrier.keyring()?;
+        let mount = versioned_mount(authorization)?;
+        let found = rows::find(worker, &keys, mount, authorization.path(), SecretRecord::decode_unattributed)?;
+        let found = found.filter(|found| is_named(authorization, &found.record));
+        let found = found.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
+        rows::check_reason(&found.record.attributes, read.reason)?;
+        let resolution = found.record.resolve(selector(&read.version), worker.app.barrier.judged_at());
+        let version = match resolution {
+            Resolution::Live(version) | Resolution::Deleted(version) | Resolution::Destroyed(version) => version,
+            Resolution::Disabled => return Err(Refusal::Problem(Problem::SECRET_VERSION_DISABLED)),
+            Resolution::Absent => return Err(Refusal::Problem(Problem::SECRET_VERSION_NOT_FOUND)),
+        };
+        if matches!(read.version, VersionSelector::Alias(_)) && version.number != found.record.current_number() {
+            authorization.check_aliased_version(version.number)?;
+        }
+        authorization.facts().borrow_mut().version = Some(version.number);
+        let value = match resolution {
+            Resolution::Live(_) => VersionValue::Live(only_key(read, from_stored(found.open(&keys, version)?))?),
+            Resolution::Destroyed(_) => VersionValue::Destroyed,
+            _ => VersionValue::Deleted,
+        };
+        Ok(FoundVersion { version: version.clone(), record: found.record, value })
+    }
+
+    /// Reads a KV version 1 secret that this server stores, or a cubbyhole entry.
+    ///
+    /// # Errors
+    /// [`Refusal::Absent`].
+    pub fn read_entry(authorization: &Authorization<'_, Read>) -> Result<SecretBytes, Refusal> {
+        let (worker, path) = (authorization.worker(), authorization.path());
+        canonical(path)?;
+        let barrier = &worker.app.barrier;
+        let key = rows::tree(authorization)?.key(&*barrier.keyring()?, path);
+        let opened = barrier.read(worker.reader(), Table::Entries, &key)?.ok_or(Refusal::Absent)?;
+        only_key(authorization.operation(), from_stored(opened.body))
+    }
+
+    /// Reads a value from an external store or from a KV version 2 mount of this server.
+    ///
+    /// # Errors
+    /// A [`Fault`] that says why there is no value; as [`SecretStore::read_version`].
+    pub async fn read(authorization: &Authorization<'_, Read>) -> Result<Value, Refusal> {
+        if !authorization.mount().is_local() {
+            let value = external::read(authorization).await?;
+            return Ok(Value { data: only_key(authorization.operation(), value.data)?, ..value });
+        }
+        let FoundVersion { record, version, value } =
+            Self::read_version(authorization).map_err(|refusal| match refusal {
+                Refusal::Problem(Problem::SECRET_NOT_FOUND | Problem::SECRET_VERSION_NOT_FOUND) => Fault::Absent.into(),
+                other => other,
+            })?;
+        let metadata = Some(version_metadata(&record, &version)?);
+        match value {
+            VersionValue::Live(data) => Ok(Value { data, version: Some(common_version(&version)), metadata }),
+            VersionValue::Deleted => Err(Fault::Deleted(metadata).into()),
+            VersionValue::Destroyed => Err(Fault::Destroyed(metadata).into()),
+        }
+    }
+
+    /// The record of a KV version 2 secret that this server stores.
+    ///
+    /// # Errors
+    /// Sealed, or the row cannot be read.
+    pub fn record(authorization: &Authorization<'_, ReadMetadata>) -> Result<Option<SecretRecord>, Refusal> {
+        let mount = versioned_mount(authorization)?;
+        let record = rows::record(authorization.worker(), mount, authorization.path(), SecretRecord::decode)?;
+        Ok(record.filter(|record| is_named(authorization, record)))
+    }
+
+    /// The metadata of a secret in an external store or in a KV version 2 mount of this server.
+    ///
+    /// # Errors
+    /// [`Fault::Absent`], or as the store refuses.
+    pub async fn metadata(authorization: &Authorization<'_, ReadMetadata>) -> Result<Metadata, Refusal> {
+        if !authorization.mount().is_local() {
+            return external::metadata(authorization).await;
+        }
+        let record = Self::record(authorization)?.ok_or(Fault::Absent)?;
+        let mut shown = Vec::with_capacity(512);
+        render::metadata(&mut shown, &record, Detail::Usual);
+        Ok(Metadata {
+            current: record.current_number(),
+            oldest: record.oldest,
+            versions: record.versions.iter().map(common_version).collect(),
+            created: record.created,
+            updated: record.updated,
+            max_versions: record.max_versions,
+            cas_required: record.cas_required,
+            delete_version_after: record.delete_version_after,
+            shown: text(shown)?,
+            custom: record.custom_metadata,
+        })
+    }
+}
+
+/// The id of the mount, which must be an open KV version 2 mount of this server.
+fn versioned_mount<O>(authorization: &Authorization<'_, O>) -> Result<keyward_model::Id, Refusal> {
+    let mount = authorization.mount();
+    mount.readable()?;
+    if mount.kind == KV2 { Ok(mount.id) } else { Err(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED)) }
+}
+
+/// False if the request named a secret by its id, and another secret has that path by now.
+pub(super) fn is_named<O>(authorization: &Authorization<'_, O>, record: &SecretRecord) -> bool {
+    authorization.secret_id().is_none_or(|id| id == record.id)
+}
+
+pub(super) fn selector(version: &VersionSelector) -> Selector<'_> {
+    match version {
+        VersionSelector::Current => Selector::Current,
+        VersionSelector::Number(number) => Selector::Version(*number),
+        VersionSelector::Alias(name) => Selector::Alias(name),
+    }
+}
+
+/// Narrows a value to the authorized key, if there is one.
+fn only_key(read: &Read, value: SecretBytes) -> Result<SecretBytes, Refusal> {
+    let Some(key) = &read.key else { return Ok(value) };
+    let object = std::str::from_utf8(value.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
+    let member = Raw::trusted(object).get(key).ok_or(Refusal::Problem(Problem::SECRET_KEY_NOT_FOUND))?;
+    Ok(SecretBytes::new(member.text().as_bytes().to_vec()))
+}
+
+/// The metadata of a version as Vault's clients know it: JSON text.
+pub(super) fn version_metadata(record: &SecretRecord, version: &Version) -> Result<Box<str>, Refusal> {
+    let mut out = Vec::with_capacity(160);
+    render::version(&mut out, version, record);
+    text(out)
+}
+
+fn common_version(version: &Version) -> kv::Version {
+    kv::Version {
+        number: version.number,
+        created: version.created,
+        deletion: version.deletion.time(),
+        destroyed: version.status == Status::Destroyed,
+    }
+}
+
+fn text(json: Vec<u8>) -> Result<Box<str>, Refusal> {
+    String::from_utf8(json).map(String::into_boxed_str).map_err(|_| Refusal::internal("metadata is not UTF-8"))
+}

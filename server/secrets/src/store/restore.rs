@@ -1,0 +1,328 @@
+//! Restores a secret or a folder from a backup, without destroying what is there now. Each secret is authorized and recorded
+//! like a copy of one version by the caller.
+//!
+//! A value only returns to its own path, with attributes that are at least as strict. So an `egressOnly` secret can be restored.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_crypto::{CryptoError, Keyring};
+use keyward_kv::{Attributes, Deed, Resolution, SecretRecord, Selector, is_same};
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::{Id, Row, SecretBytes, Table, Timestamp};
+use keyward_state::Draft;
+use keyward_state::tree::Tree;
+use keyward_storage::Reader;
+use serde_json::{Value, json};
+
+use super::attribution::Caller;
+use super::path::join;
+use super::write::{Writer, check_mount};
+use super::{SecretStore, rows};
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::List;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::Reason;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::authorization::secret::Versions;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+
+/// Secrets that are read from the backup at once.
+const PAGE: usize = 16;
+/// Secrets that the report names, for each result. It counts all.
+const NAMED_MAX: u64 = 1000;
+
+/// A KV mount in an opened backup.
+#[derive(Debug)]
+pub struct BackupMount<'a> {
+    /// Reads the backup.
+    pub reader: &'a Reader,
+    /// Its keys.
+    pub keyring: &'a Keyring,
+    /// When it was made.
+    pub created: Timestamp,
+    /// The id that the mount had then.
+    pub id: Id,
+}
+
+/// The results of a restore. Secrets that the caller has no right to know of are not in it.
+#[derive(Debug, Default)]
+pub struct RestoreReport {
+    /// The number of secrets for each result.
+    pub counts: BTreeMap<&'static str, u64>,
+    /// `{path, result, version, reason}` for each secret that the caller may read.
+    pub secrets: Vec<Value>,
+}
+
+/// The result for one secret.
+#[derive(Debug, Clone, Copy)]
+enum Outcome {
+    /// Written, as this version if it has versions. In a dry run, it would be.
+    Restored(Option<u64>),
+    Unchanged,
+    Skipped(&'static str),
+    Denied(&'static str),
+    Failed(&'static str),
+}
+
+struct Restore<'a> {
+    authorizer: Authorizer<'a>,
+    backup: &'a BackupMount<'a>,
+    mount: &'a Arc<Mount>,
+    tree: Tree,
+    dry_run: bool,
+}
+
+impl SecretStore {
+    /// Restores the secret `top`, unless `only_below`, and all secrets below it. `mount` must have the KV version of `backup`.
+    ///
+    /// # Errors
+    /// The backup is damaged, the mount is closed, or nothing can be written. Secrets that were restored before stay.
+    pub async fn restore(
+        authorizer: Authorizer<'_>,
+        backup: &BackupMount<'_>,
+        mount: &Arc<Mount>,
+        (top, only_below): (&str, bool),
+        dry_run: bool,
+    ) -> Result<RestoreReport, Refusal> {
+        // A fault of the backup must not count as damage of this node.
+        fn unreadable<E>(_: E) -> Refusal {
+            Refusal::malformed("a row of the backup does not decrypt; use another backup")
+        }
+        let restore = Restore { authorizer, backup, mount, tree: rows::tree_of(mount), dry_run };
+        let (tree, keyring, reader) = (Tree { mount: backup.id, ..restore.tree }, backup.keyring, backup.reader);
+        let mut report = RestoreReport::default();
+        let own = reader.row(tree.leaves, &tree.key(keyring, top)).map_err(unreadable)?;
+        if let Some(row) = own.filter(|_| !only_below && !top.is_empty()) {
+            restore.secret(top, &row, &mut report).await?;
+        }
+        let (mut next, mut after) = (Some(top.to_owned()), None);
+        while let Some(folder) = &next {
+            let mut page = tree.leaves_after(keyring, reader, folder, after.as_deref(), PAGE).map_err(unreadable)?;
+            for (name, row) in &page {
+                restore.secret(&join(folder, name), row, &mut report).await?;
+            }
+            after = page.pop().map(|(name, _)| name);
+            if after.is_none() {
+                next = tree.folder_after(keyring, reader, top, folder, true).map_err(unreadable)?;
+            }
+            tokio::task::yield_now().await;
+        }
+        report.secrets.sort_by(|a, b| a["path"].as_str().cmp(&b["path"].as_str()));
+        Ok(report)
+    }
+}
+
+impl Restore<'_> {
+    async fn secret(&self, path: &str, row: &Row, report: &mut RestoreReport) -> Result<(), Refusal> {
+        let facts = self.facts(EventKind::SecretPermit, "read");
+        let read = Read::new(VersionSelector::Current, Reason::Copy);
+        let read = self.unless_denied(&facts, self.authorizer.with_record(&facts).authorize(self.mount, path, read));
+        let Some(read) = read.await? else {
+            if self.may_know_of(path)? {
+                *report.counts.entry("denied").or_default() += 1;
+            }
+            return Ok(());
+        };
+        let (result, version, why) = match self.restore(&read, row).await? {
+            Outcome::Restored(version) => ("restored", version, None),
+            Outcome::Unchanged => ("unchanged", None, None),
+            Outcome::Skipped(why) => ("skipped", None, Some(why)),
+            Outcome::Failed(why) => ("failed", None, Some(why)),
+            Outcome::Denied(why) => ("denied", None, Some(why)),
+        };
+        let count = report.counts.entry(result).or_default();
+        *count += 1;
+        if *count <= NAMED_MAX {
+            let path = format!("{}{path}", self.mount.path);
+            report.secrets.push(json!({ "path": path, "result": result, "version": version, "reason": why }));
+        }
+        Ok(())
+    }
+
+    async fn restore(&self, read: &Authorization<'_, Read>, row: &Row) -> Result<Outcome, Refusal> {
+        let (record, value) = match self.open(row) {
+            Ok(Some(earlier)) => earlier,
+            Ok(None) => return Ok(Outcome::Skipped("it had no readable version in the backup")),
+            Err(_) => return Ok(Outcome::Failed("it does not decrypt in the backup")),
+        };
+        let change = match &record {
+            None => Change::write(value, None),
+            Some(record) => {
+                // The old version becomes the current one, so the right to read only the current one is not enough.
+                let current = record.current_number();
+                let pinned = read.reauthorize(Read::new(VersionSelector::Number(current), Reason::Copy));
+                if self.unless_denied(read.facts(), pinned).await?.is_none() {
+                    return Ok(Outcome::Denied("the token may not read that version"));
+                }
+                let (values, classification) = (vec![(current, value)], record.attributes.classification);
+                let versions =
+                    Versions { values, current, keep_numbers: true, labels: None, classification, cas: None };
+                Change::AddVersions(Box::new(versions))
+            }
+        };
+        let (worker, facts) = (self.authorizer.worker(), self.facts(EventKind::VersionCreated, "write"));
+        let exists = rows::exists(worker, self.tree, read.path())?;
+        let write = self.authorizer.with_record(&facts).authorize(self.mount, read.path(), change);
+        let write = write.and_then(|write| write.check_existence(exists).map(|()| write));
+        let Some(write) = self.unless_denied(&facts, write).await? else {
+            return Ok(Outcome::Denied("the token may not write it"));
+        };
+        if let Some(settings) = record.as_ref().filter(|_| !exists).and_then(settings)
+            && self.unless_denied(&facts, write.check_not_refused(&settings)).await?.is_none()
+        {
+            return Ok(Outcome::Denied("a policy refuses to write its metadata"));
+        }
+        let decide = |draft: &mut Draft<'_>| {
+            check_mount(draft, &write)?;
+            if rows::exists_in(draft, self.tree, write.path())? != exists {
+                return Ok(Outcome::Failed("it was created or removed meanwhile"));
+            }
+            match (write.operation(), &record) {
+                (Change::AddVersions(versions), Some(record)) => self.put_version(draft, &write, record, versions),
+                (Change::Write { data, .. }, _) => self.put_entry(draft, &write, data),
+                _ => Err(Refusal::internal("a restore has another change than it made")),
+            }
+        };
+        Ok(worker.write(&facts, decide).await?.0)
+    }
+
+    /// Makes the earlier value the current one. A secret that was removed also gets back its settings and its version number.
+    fn put_version(
+        &self,
+        draft: &mut Draft<'_>,
+        write: &Authorization<'_, Change>,
+        earlier: &SecretRecord,
+        versions: &Versions,
+    ) -> Result<Outcome, Refusal> {
+        let (mount, path) = (self.mount.id, write.path());
+        let found = rows::current(draft, mount, path)?;
+        if let Some((_, present)) = &found {
+            let (now, then) = (&present.attributes, &earlier.attributes);
+            if now.classification < then.classification || (then.egress_only && !now.egress_only) {
+                return Ok(Outcome::Failed("it is classified lower than in the backup: raise it first"));
+            }
+            if let Resolution::Live(version) = present.resolve(Selector::Current, draft.now())
+                // A value that is damaged here is replaced.
+                && let Ok(value) = rows::open_in(draft, present, version)
+                && versions.values.iter().all(|(_, earlier)| is_same(value.expose(), earlier.expose()))
+            {
+                return Ok(Outcome::Unchanged);
+            }
+        }
+        if self.dry_run {
+            return Ok(Outcome::Restored(None));
+        }
+        let (key, record) = match found {
+            Some(found) => found,
+            None => {
+                rows::demand_format(draft, &earlier.attributes)?;
+                let (key, new) = rows::create(draft, mount, path)?;
+                let new = SecretRecord {
+                    max_versions: earlier.max_versions,
+                    cas_required: earlier.cas_required,
+                    metadata_cas_required: earlier.metadata_cas_required,
+                    delete_version_after: earlier.delete_version_after,
+                    custom_metadata: earlier.custom_metadata.clone(),
+                    attributes: Attributes::clone(&earlier.attributes),
+                    ..new
+                };
+                (key, new)
+            }
+        };
+        let caller = Caller::of(write.worker(), write.session())?;
+        let writer = Writer { authorization: write, config: self.mount.kv.unwrap_or_default(), caller, mount, path };
+        let version = writer.append_all(draft, &key, record, Deed::Update, versions)?.versions.pop();
+        write.facts().borrow_mut().version = version;
+        Ok(Outcome::Restored(version))
+    }
+
+    /// KV version 1 keeps no history, so another value is never overwritten.
+    fn put_entry(
+        &self,
+        draft: &mut Draft<'_>,
+        write: &Authorization<'_, Change>,
+        value: &SecretBytes,
+    ) -> Result<Outcome, Refusal> {
+        let key = self.tree.key(draft.keyring(), write.path());
+        match draft.get(Table::Entries, &key)? {
+            Some(present) if is_same(present.body.expose(), value.expose()) => return Ok(Outcome::Unchanged),
+            Some(_) => return Ok(Outcome::Failed("its present value would be lost in KV version 1: delete it first")),
+            None if self.dry_run => {}
+            None => drop(SecretStore::apply(draft, write)?),
+        }
+        Ok(Outcome::Restored(None))
+    }
+
+    /// The record, and the value that a read would have returned when the backup was made.
+    fn open(&self, row: &Row) -> Result<Option<(Option<SecretRecord>, SecretBytes)>, CryptoError> {
+        let BackupMount { reader, keyring, created, .. } = self.backup;
+        let body: SecretBytes = keyring.open_row(self.tree.leaves, row)?;
+        if self.tree.leaves == Table::Entries {
+            return Ok(Some((None, body)));
+        }
+        let record = SecretRecord::decode(body.expose()).map_err(|_| CryptoError::Malformed)?;
+        let Resolution::Live(version) = record.resolve(Selector::Current, *created) else { return Ok(None) };
+        let blob = reader.version(version.blob).ok().flatten().ok_or(CryptoError::Malformed)?;
+        let value = rows::open_blob(keyring, &record, version, &blob)?;
+        Ok(Some((Some(record), value)))
+    }
+
+    /// Whether a caller who may not read a secret learns on the KV routes that it exists.
+    fn may_know_of(&self, path: &str) -> Result<bool, Refusal> {
+        let (authorizer, mount) = (self.authorizer, self.mount);
+        let name = path.rsplit('/').next().unwrap_or(path);
+        let folder = path.strip_suffix(name).unwrap_or_default();
+        if let Some(listing) = authorizer.try_authorize(mount, folder, List::Folder)?
+            && listing.shows(name)?
+        {
+            return Ok(true);
+        }
+        let update = authorizer.try_authorize(mount, path, Change::write(SecretBytes::new(b"{}".to_vec()), None))?;
+        Ok(update.is_some_and(|update| update.check_existence(true).is_ok())
+            || (mount.has_uris() && authorizer.try_authorize(mount, path, ReadMetadata)?.is_some()))
+    }
+
+    fn facts(&self, kind: EventKind, action: &'static str) -> RefCell<Facts> {
+        let mut facts = Facts { object: None, ..self.authorizer.facts().borrow().clone() };
+        facts.set(kind, action, if self.tree.leaves == Table::Secrets { "kv2" } else { "kv1" });
+        RefCell::new(facts)
+    }
+
+    /// Records a denial, and turns it into `None`.
+    async fn unless_denied<T>(
+        &self,
+        facts: &RefCell<Facts>,
+        decided: Result<T, Refusal>,
+    ) -> Result<Option<T>, Refusal> {
+        match decided {
+            Err(refusal) if refusal.is_denial() => {
+                let worker = self.authorizer.worker();
+                let recorded = worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
+                recorded.await.map(|_| None)
+            }
+            decided => decided.map(Some),
+        }
+    }
+}
+
+/// The `metadata/` request that gives a new secret the settings of `record`, unless it has none.
+fn settings(record: &SecretRecord) -> Option<Change> {
+    let mut settings = json!({
+        "custom_metadata": record.custom_metadata,
+        "max_versions": record.max_versions,
+        "cas_required": record.cas_required,
+        "metadata_cas_required": record.metadata_cas_required,
+        "delete_version_after": record.delete_version_after,
+    });
+    let defaults = [json!({}), json!(0), json!(false)];
+    let members = settings.as_object_mut()?;
+    members.retain(|_, value| !defaults.contains(value));
+    (!members.is_empty()).then(|| Change::ForwardMetadata(settings.to_string(), keyward_kv::Verb::Write))
+}

@@ -1,0 +1,243 @@
+//! The stored form of secrets: a record in `Table::Secrets` with a blob for each version, or for KV version 1 and cubbyholes a
+//! row in `Table::Entries`.
+
+#![expect(clippy::disallowed_methods, reason = "values are opened and sealed here")]
+
+use keyward_cedar::guards_met_by_plain_read;
+use keyward_core::authorization::secret::{Authorization, Reason};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_crypto::{CryptoError, Keyring};
+use keyward_kv::{Attributes, RecordError, SecretRecord, Version};
+use keyward_model::{Id, Row, SecretBytes, Table, VersionBlob};
+use keyward_state::draft::open;
+use keyward_state::error::{integrity, storage};
+use keyward_state::tree::Tree;
+use keyward_state::{Columns, Draft, Opened};
+use keyward_storage::Reader;
+
+use super::KV2;
+
+/// The first data format in which every node reads a record with attributes.
+pub(super) const ATTRIBUTES_FORMAT: u32 = 3;
+
+/// The names of a KV version 2 mount.
+pub(super) const fn records(mount: Id) -> Tree {
+    Tree { mount, leaves: Table::Secrets }
+}
+
+/// The names of a KV version 1 mount, or of one token's cubbyhole.
+pub(super) const fn entries(mount: Id) -> Tree {
+    Tree { mount, leaves: Table::Entries }
+}
+
+/// The names of a mount that this server stores.
+pub(super) fn tree_of(mount: &Mount) -> Tree {
+    if mount.kind == KV2 { records(mount.id) } else { entries(mount.id) }
+}
+
+/// The names among which the secret of an authorization is.
+pub(super) fn tree<O>(authorization: &Authorization<'_, O>) -> Result<Tree, Refusal> {
+    let mount = authorization.mount();
+    match &*mount.kind {
+        KV2 => Ok(records(mount.id)),
+        "cubbyhole" => Ok(entries(authorization.session().ok_or(Refusal::Unauthenticated)?.token.cubbyhole)),
+        _ if mount.is_local() => Ok(entries(mount.id)),
+        _ => Err(Refusal::internal("the rows of an external store were asked for")),
+    }
+}
+
+/// A record, with the blob of its current version.
+pub(super) struct Found<'a> {
+    pub(super) record: SecretRecord,
+    head: Option<u64>,
+    blob: Option<VersionBlob>,
+    /// Sees the state in which the record was found, until a reader is asked for again.
+    state: &'a Reader,
+}
+
+/// How much of a record is decoded: [`SecretRecord::decode`], or without who changed it, which is faster.
+pub(super) type Decode = fn(&[u8]) -> Result<SecretRecord, RecordError>;
+
+/// The record at a path, in the committed state.
+pub(super) fn find<'a>(
+    worker: &'a Worker,
+    keys: &Keyring,
+    mount: Id,
+    path: &str,
+    decode: Decode,
+) -> Result<Option<Found<'a>>, Refusal> {
+    let state = worker.reader();
+    let Some((row, blob)) = state.secret(&records(mount).key(keys, path)).map_err(storage)? else { return Ok(None) };
+    let opened = open(keys, Table::Secrets, &row)?;
+    let record = decode(opened.body.expose()).map_err(damaged)?;
+    Ok(Some(Found { record, head: opened.head, blob, state }))
+}
+
+/// The same without the blob.
+pub(super) fn record(worker: &Worker, mount: Id, path: &str, decode: Decode) -> Result<Option<SecretRecord>, Refusal> {
+    let keys = worker.app.barrier.keyring()?;
+    let row = worker.reader().row(Table::Secrets, &records(mount).key(&keys, path)).map_err(storage)?;
+    row.map(|row| open_record(&keys, &row, decode)).transpose()
+}
+
+pub(super) fn open_record(keys: &Keyring, row: &Row, decode: Decode) -> Result<SecretRecord, Refusal> {
+    decode(open(keys, Table::Secrets, row)?.body.expose()).map_err(damaged)
+}
+
+pub(super) fn decode(opened: &Opened) -> Result<SecretRecord, Refusal> {
+    SecretRecord::decode(opened.body.expose()).map_err(damaged)
+}
+
+fn damaged(error: RecordError) -> Refusal {
+    Refusal::internal(error.to_string())
+}
+
+fn no_blob(version: &Version) -> Refusal {
+    Refusal::internal(format!("version {} has no blob", version.number))
+}
+
+impl Found<'_> {
+    /// The value of a version, in its stored form.
+    pub(super) fn open(&self, keys: &Keyring, version: &Version) -> Result<SecretBytes, Refusal> {
+        let fetched;
+        let blob = if self.head == Some(version.blob) {
+            self.blob.as_ref()
+        } else {
+            // WHY: not from a newer state, which may have erased it meanwhile.
+            fetched = self.state.version(version.blob).map_err(storage)?;
+            fetched.as_ref()
+        };
+        Ok(open_blob(keys, &self.record, version, blob.ok_or_else(|| no_blob(version))?).map_err(integrity)?)
+    }
+}
+
+pub(super) fn open_blob(
+    keys: &Keyring,
+    record: &SecretRecord,
+    version: &Version,
+    blob: &VersionBlob,
+) -> Result<SecretBytes, CryptoError> {
+    keys.open_version(record.id, version.number, &blob.wrapped, &blob.payload)
+}
+
+/// The value of a version as all earlier commands leave it, in its stored form.
+pub(super) fn open_in(draft: &mut Draft<'_>, record: &SecretRecord, version: &Version) -> Result<SecretBytes, Refusal> {
+    draft.version(record.id, version.number, version.blob)?.ok_or_else(|| no_blob(version))
+}
+
+/// Seals a value into a reserved blob.
+pub(super) fn seal(draft: &mut Draft<'_>, blob: u64, secret: Id, number: u64, value: &[u8]) -> Result<(), Refusal> {
+    Ok(draft.put_version(blob, secret, number, value)?)
+}
+
+/// Checks that the attributes of a secret allow opening it for this reason. This holds with and without rules.
+pub(super) fn check_reason(attributes: &Attributes, reason: Reason) -> Result<(), Refusal> {
+    if *attributes == Attributes::UNSET || reason == Reason::Egress {
+        return Ok(());
+    }
+    if guards_met_by_plain_read(&for_rules(attributes)).is_some() {
+        return Err(Refusal::Denied);
+    }
+    if reason == Reason::Export && attributes.classification > Attributes::UNSET.classification {
+        let why = "the secret is classified higher than what the store at the destination may have";
+        return Err(Refusal::explained(Problem::ACCESS_DENIED, why));
+    }
+    Ok(())
+}
+
+pub(super) fn for_rules(attributes: &Attributes) -> keyward_cedar::Attributes {
+    let Attributes { classification, owner_team, egress_only } = attributes.clone();
+    keyward_cedar::Attributes { classification, owner_team, egress_only, rotation_active: false }
+}
+
+/// Makes sure that every member can read a record with these attributes.
+pub(super) fn demand_format(draft: &mut Draft<'_>, attributes: &Attributes) -> Result<(), Refusal> {
+    if *attributes == Attributes::UNSET { Ok(()) } else { formats::demand(draft, ATTRIBUTES_FORMAT) }
+}
+
+/// The record at a path as all earlier commands leave it, with its row key.
+pub(super) fn current(
+    draft: &mut Draft<'_>,
+    mount: Id,
+    path: &str,
+) -> Result<Option<(Vec<u8>, SecretRecord)>, Refusal> {
+    let key = records(mount).key(draft.keyring(), path);
+    let Some(opened) = draft.get(Table::Secrets, &key)? else { return Ok(None) };
+    Ok(Some((key, decode(&opened)?)))
+}
+
+pub(super) fn put_record(draft: &mut Draft<'_>, key: &[u8], record: &SecretRecord) -> Result<(), Refusal> {
+    put_in_group(draft, key, record, b"")
+}
+
+pub(super) fn put_in_group(
+    draft: &mut Draft<'_>,
+    key: &[u8],
+    record: &SecretRecord,
+    group: &[u8],
+) -> Result<(), Refusal> {
+    let columns = Columns { group: group.to_vec(), head: record.head_blob(), ..Columns::default() };
+    Ok(draft.put(Table::Secrets, key, columns, &record.encode().map_err(damaged)?)?)
+}
+
+/// An empty record for a new secret, with its row key.
+pub(super) fn create(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(Vec<u8>, SecretRecord), Refusal> {
+    let record = SecretRecord::new(Id::random(draft.entropy()), draft.now());
+    Ok((register(draft, mount, path, record.id)?, record))
+}
+
+/// Adds the folders above a new secret and its row in the index of ids. Returns the key for its record.
+pub(super) fn register(draft: &mut Draft<'_>, mount: Id, path: &str, secret: Id) -> Result<Vec<u8>, Refusal> {
+    records(mount).add_folders(draft, path)?;
+    draft.put(Table::SecretIds, &secret.0, Columns::default(), &[&mount.0[..], path.as_bytes()].concat())?;
+    Ok(records(mount).key(draft.keyring(), path))
+}
+
+/// The mount and the path in a row of the index of ids.
+pub(super) fn location(body: &[u8]) -> Option<(Id, String)> {
+    let (mount, path) = body.split_at_checked(16)?;
+    Some((Id(mount.try_into().ok()?), std::str::from_utf8(path).ok()?.to_owned()))
+}
+
+/// Erases the blobs of the record at a row key, and its row in the index of ids.
+pub(super) fn erase_blobs(draft: &mut Draft<'_>, key: &[u8]) -> Result<(), Refusal> {
+    let Some(opened) = draft.get(Table::Secrets, key)? else { return Ok(()) };
+    let record = decode(&opened)?;
+    record.blobs().into_iter().for_each(|blob| draft.erase_version(blob));
+    Ok(draft.remove(Table::SecretIds, &record.id.0)?)
+}
+
+/// Removes a secret of either KV version with everything that belongs to it, if it exists.
+pub(super) fn erase(draft: &mut Draft<'_>, tree: Tree, path: &str) -> Result<(), Refusal> {
+    let key = tree.key(draft.keyring(), path);
+    if !draft.exists(tree.leaves, &key)? {
+        return Ok(());
+    }
+    if tree.leaves == Table::Secrets {
+        erase_blobs(draft, &key)?;
+    }
+    draft.remove(tree.leaves, &key)?;
+    Ok(tree.remove_empty_folders(draft, path)?)
+}
+
+pub(super) fn exists_in(draft: &mut Draft<'_>, tree: Tree, path: &str) -> Result<bool, Refusal> {
+    let key = tree.key(draft.keyring(), path);
+    Ok(draft.exists(tree.leaves, &key)?)
+}
+
+pub(super) fn exists(worker: &Worker, tree: Tree, path: &str) -> Result<bool, Refusal> {
+    let key = tree.key(&*worker.app.barrier.keyring()?, path);
+    Ok(worker.reader().row(tree.leaves, &key).map_err(storage)?.is_some())
+}
+
+/// Writes a secret without versions.
+pub(super) fn put_entry(draft: &mut Draft<'_>, tree: Tree, path: &str, value: &[u8]) -> Result<(), Refusal> {
+    let key = tree.key(draft.keyring(), path);
+    if !draft.exists(Table::Entries, &key)? {
+        tree.add_folders(draft, path)?;
+    }
+    Ok(draft.put(Table::Entries, &key, Columns::default(), value)?)
+}

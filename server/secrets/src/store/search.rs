@@ -1,0 +1,239 @@
+//! Searches by name and label. A search shows what a `LIST` of each folder shows, and matches labels only where the caller may
+//! read the metadata.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_kv::SecretRecord;
+use keyward_providers::Fault;
+use serde::{Deserialize, Serialize};
+
+use super::path::join;
+use super::{SecretStore, rows};
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::authorization::secret::List;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
+
+/// Secrets and folders of one mount that one request examines.
+const EXAMINED_MAX: usize = 20_000;
+/// Of these, how many before other requests get a turn.
+const BATCH: usize = 128;
+/// Requests that one search sends to an external store.
+const STORE_REQUESTS_MAX: usize = 100;
+
+/// The conditions of a search.
+#[derive(Debug)]
+pub struct SearchQuery {
+    /// The folder to search, without a slash at its end.
+    pub folder: String,
+    /// A part of the path below the mount, in lower case.
+    pub name: Option<String>,
+    /// Labels with their values.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// A position between two secrets. It may name what the caller may not list, so it leaves the server only encrypted.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SearchPosition {
+    /// The mount's path.
+    pub mount: String,
+    /// The folder, without a slash at its end.
+    pub folder: String,
+    /// The last name in it that was examined.
+    pub name: Option<String>,
+}
+
+/// One page of results.
+#[derive(Debug)]
+pub struct SearchPage {
+    /// Mounts, and paths below them.
+    pub secrets: Vec<(Arc<Mount>, String)>,
+    /// The page size. The `pagination_limit` of a folder lowers it.
+    pub limit: usize,
+}
+
+impl SearchQuery {
+    fn matches_name(&self, path: &str) -> bool {
+        self.name.as_ref().is_none_or(|name| path.to_lowercase().contains(name))
+    }
+
+    fn matches_labels(&self, record: &SecretRecord) -> bool {
+        self.labels.iter().all(|(name, value)| match (name.as_str(), &record.attributes.owner_team) {
+            ("classification", _) => record.attributes.classification.to_string() == *value,
+            ("owner_team", Some(team)) => team == value,
+            _ => record.custom_metadata.get(name) == Some(value),
+        })
+    }
+}
+
+impl SearchPage {
+    fn is_full(&self) -> bool {
+        self.secrets.len() >= self.limit
+    }
+
+    fn obey(&mut self, listing: &Authorization<'_, List>) {
+        self.limit = self.limit.min(listing.pagination_limit().unwrap_or(usize::MAX));
+    }
+}
+
+impl SecretStore {
+    /// Searches one mount from a position on. Returns the position at which the next request continues, if there may be more.
+    ///
+    /// # Errors
+    /// A row cannot be read, or as an external store refuses.
+    pub async fn search(
+        authorizer: Authorizer<'_>,
+        query: &SearchQuery,
+        mount: &Arc<Mount>,
+        position: SearchPosition,
+        page: &mut SearchPage,
+    ) -> Result<Option<SearchPosition>, Refusal> {
+        let search = Search { authorizer, query, mount };
+        if mount.is_local() { search.local(position, page).await } else { search.external(position, page).await }
+    }
+}
+
+struct Search<'a> {
+    authorizer: Authorizer<'a>,
+    query: &'a SearchQuery,
+    mount: &'a Arc<Mount>,
+}
+
+impl<'a> Search<'a> {
+    fn listing(&self, folder: &str) -> Result<Option<Authorization<'a, List>>, Refusal> {
+        self.authorizer.try_authorize(self.mount, &join(folder, ""), List::Folder)
+    }
+
+    async fn local(
+        &self,
+        mut position: SearchPosition,
+        page: &mut SearchPage,
+    ) -> Result<Option<SearchPosition>, Refusal> {
+        let (worker, tree, mut examined) = (self.authorizer.worker(), rows::records(self.mount.id), 0);
+        loop {
+            let keys = worker.app.barrier.keyring()?;
+            let listing = self.listing(&position.folder)?;
+            while let Some(listing) = &listing {
+                page.obey(listing);
+                let leaves =
+                    tree.leaves_after(&keys, worker.reader(), &position.folder, position.name.as_deref(), BATCH)?;
+                let is_last = leaves.len() < BATCH;
+                for (name, row) in leaves {
+                    if page.is_full() {
+                        return Ok(Some(position));
+                    }
+                    examined += 1;
+                    let path = join(&position.folder, &name);
+                    let has_labels = || {
+                        let record = rows::open_record(&keys, &row, SecretRecord::decode_unattributed)?;
+                        let matches = self.query.matches_labels(&record);
+                        Ok::<_, Refusal>(
+                            matches && self.authorizer.try_authorize(self.mount, &path, ReadMetadata)?.is_some(),
+                        )
+                    };
+                    if self.query.matches_name(&path)
+                        && listing.shows(&name)?
+                        && (self.query.labels.is_empty() || has_labels()?)
+                    {
+                        page.secrets.push((Arc::clone(self.mount), path));
+                    }
+                    position.name = Some(name);
+                }
+                tokio::task::yield_now().await;
+                if is_last {
+                    break;
+                }
+                if examined >= EXAMINED_MAX {
+                    return Ok(Some(position));
+                }
+            }
+            examined += 1;
+            if examined.is_multiple_of(BATCH) {
+                tokio::task::yield_now().await;
+            }
+            let descend = listing.is_some() || self.may_list_below(&position.folder)?;
+            let next = tree.folder_after(&keys, worker.reader(), &self.query.folder, &position.folder, descend)?;
+            let Some(folder) = next else { return Ok(None) };
+            position = SearchPosition { mount: position.mount, folder, name: None };
+            if examined >= EXAMINED_MAX {
+                return Ok(Some(position));
+            }
+        }
+    }
+
+    /// Rules may permit a listing anywhere.
+    fn may_list_below(&self, folder: &str) -> Result<bool, Refusal> {
+        let rights = self.authorizer.rights()?;
+        Ok(rights.others().is_some() || rights.reach(&format!("{}metadata/{}", self.mount.path, join(folder, ""))))
+    }
+
+    async fn external(
+        &self,
+        mut position: SearchPosition,
+        page: &mut SearchPage,
+    ) -> Result<Option<SearchPosition>, Refusal> {
+        let mut requests = 0;
+        // The names that remain in each folder above the current one.
+        let mut above: Vec<Vec<String>> = Vec::new();
+        let mut names = self.remaining(&position, page, &mut requests).await?;
+        loop {
+            let Some(name) = names.pop() else {
+                if position.folder == self.query.folder {
+                    return Ok(None);
+                }
+                let (folder, done) = position.folder.rsplit_once('/').unwrap_or(("", &position.folder));
+                position = SearchPosition { folder: folder.to_owned(), name: Some(format!("{done}/")), ..position };
+                names = match above.pop() {
+                    Some(names) => names,
+                    None => self.remaining(&position, page, &mut requests).await?,
+                };
+                continue;
+            };
+            if page.is_full() || requests >= STORE_REQUESTS_MAX {
+                return Ok(Some(position));
+            }
+            let path = join(&position.folder, &name);
+            if let Some(folder) = path.strip_suffix('/') {
+                position = SearchPosition { folder: folder.to_owned(), name: None, ..position };
+                above.push(std::mem::take(&mut names));
+                names = self.remaining(&position, page, &mut requests).await?;
+                continue;
+            }
+            if self.query.matches_name(&path)
+                && (self.query.labels.is_empty() || self.has_labels(&path, &mut requests).await?)
+            {
+                page.secrets.push((Arc::clone(self.mount), path));
+            }
+            position.name = Some(name);
+        }
+    }
+
+    /// The names in a folder of an external store after a position, the next one last. None if the caller may not list it.
+    async fn remaining(
+        &self,
+        position: &SearchPosition,
+        page: &mut SearchPage,
+        requests: &mut usize,
+    ) -> Result<Vec<String>, Refusal> {
+        let Some(listing) = self.listing(&position.folder)? else { return Ok(Vec::new()) };
+        page.obey(&listing);
+        *requests += 1;
+        let mut names = SecretStore::list(&listing).await?;
+        names.retain(|name| position.name.as_ref().is_none_or(|after| name > after));
+        names.sort_unstable_by(|a, b| b.cmp(a));
+        Ok(names)
+    }
+
+    async fn has_labels(&self, path: &str, requests: &mut usize) -> Result<bool, Refusal> {
+        let Some(readable) = self.authorizer.try_authorize(self.mount, path, ReadMetadata)? else { return Ok(false) };
+        *requests += 1;
+        match SecretStore::metadata(&readable).await {
+            Ok(metadata) => Ok(self.query.labels.iter().all(|(name, value)| metadata.custom.get(name) == Some(value))),
+            Err(Refusal::Store(fault)) if *fault == Fault::Absent => Ok(false),
+            Err(refusal) => Err(refusal),
+        }
+    }
+}

@@ -1,0 +1,407 @@
+//! Changes of the secrets that this server stores. Each becomes part of a command: it reads the record as all earlier commands
+//! leave it, and writes the record after the change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_core::authorization::secret::{Authorization, Change, Reason};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::formats;
+use keyward_core::runtime::events::tell_place;
+use keyward_core::tables::mounts;
+use keyward_kv::{
+    Attributes, Attribution, CustomMetadata, Deed, KvConfig, KvError, LifecycleError, MetadataChange, NewVersion,
+    Resolution, SecretRecord, Selector, Status, Verb, Version, from_stored, patch, to_stored, with_entry,
+};
+use keyward_model::{Id, SecretBytes, Table, Timestamp};
+use keyward_providers::Fault;
+use keyward_state::tree::Tree;
+use keyward_state::{Draft, StateError};
+
+use super::attribution::Caller;
+use super::read::{is_named, version_metadata};
+use super::{SecretStore, canonical, migrated, rows};
+
+/// The result of a change.
+#[derive(Debug, Default)]
+pub struct Applied {
+    /// The record after the change; `None` if there is no such secret, and in KV version 1.
+    pub record: Option<SecretRecord>,
+    /// The numbers of the versions that were added.
+    pub versions: Vec<u64>,
+}
+
+/// Why a change was not made. The APIs word these differently.
+#[derive(Debug)]
+pub enum ChangeError {
+    /// There is no such secret, or it has no current version.
+    Missing,
+    /// The secret to be created exists.
+    Exists,
+    /// The version to be patched is deleted or destroyed: its metadata as JSON text.
+    CurrentRemoved(Box<str>),
+    /// A compare-and-swap or a limit.
+    Kv(KvError),
+    /// The status of a version or an alias does not allow it.
+    Lifecycle(LifecycleError),
+    /// Anything else.
+    Refused(Refusal),
+}
+
+/// One KV version 2 secret that is being changed.
+pub(super) struct Writer<'a> {
+    pub(super) authorization: &'a Authorization<'a, Change>,
+    pub(super) config: KvConfig,
+    pub(super) caller: Caller<'a>,
+    pub(super) mount: Id,
+    pub(super) path: &'a str,
+}
+
+impl SecretStore {
+    /// Adds a change to the command that is being decided.
+    ///
+    /// # Errors
+    /// The mount changed since the decision; the secret is not as the change expects; the command grows too large.
+    pub fn apply(draft: &mut Draft<'_>, authorization: &Authorization<'_, Change>) -> Result<Applied, ChangeError> {
+        let (mount, path, tree) = (authorization.mount(), authorization.path(), rows::tree(authorization)?);
+        canonical(path)?;
+        check_mount(draft, authorization)?;
+        if authorization.depends_on_existence() {
+            authorization.check_existence(rows::exists_in(draft, tree, path)?)?;
+        }
+        if tree.leaves == Table::Entries {
+            return Ok(apply_to_entry(draft, authorization, tree).map(|()| Applied::default())?);
+        }
+        let caller = Caller::of(authorization.worker(), authorization.session())?;
+        let writer = Writer { authorization, config: mount.kv.unwrap_or_default(), caller, mount: mount.id, path };
+        let applied = writer.apply(draft)?;
+        if let Some(number) = applied.versions.last() {
+            let current =
+                applied.record.as_ref().filter(|_| applied.versions.len() > 1).map(SecretRecord::current_number);
+            authorization.facts().borrow_mut().version = Some(current.unwrap_or(*number));
+        }
+        Ok(applied)
+    }
+
+    /// Checks `create` against `update` ahead of a change, for requests that decide all their operations before the first runs.
+    /// The change checks it again.
+    ///
+    /// # Errors
+    /// [`Refusal::Denied`], or as an external store refuses.
+    pub async fn check_existence(authorization: &Authorization<'_, Change>) -> Result<(), Refusal> {
+        if !authorization.depends_on_existence() {
+            return Ok(());
+        }
+        authorization.check_existence(exists(authorization).await?)
+    }
+}
+
+pub(super) async fn exists(authorization: &Authorization<'_, Change>) -> Result<bool, Refusal> {
+    if authorization.mount().is_local() {
+        rows::exists(authorization.worker(), rows::tree(authorization)?, authorization.path())
+    } else {
+        super::external::exists(authorization).await
+    }
+}
+
+/// A write to a mount that was closed, moved or removed since the decision would end where nobody reads.
+pub(super) fn check_mount<O>(draft: &mut Draft<'_>, authorization: &Authorization<'_, O>) -> Result<(), Refusal> {
+    let mount = authorization.mount();
+    let is_same = authorization.mounts_generation().is_some_and(|generation| draft.stands(Table::Mounts, generation));
+    if is_same || mount.is_fixed() { mount.serving() } else { mounts::demand_unchanged(draft, mount) }
+}
+
+/// KV version 1 and cubbyholes.
+fn apply_to_entry(draft: &mut Draft<'_>, authorization: &Authorization<'_, Change>, tree: Tree) -> Result<(), Refusal> {
+    let path = authorization.path();
+    // Cubbyholes have no events.
+    let announce = |draft: &mut Draft<'_>| {
+        if authorization.mount().is_fixed() { Ok(()) } else { tell_place(draft, tree.mount, path) }
+    };
+    match authorization.operation() {
+        Change::Write { data, .. } => announce(draft).and_then(|()| rows::put_entry(draft, tree, path, data.expose())),
+        Change::DeleteCurrent if rows::exists_in(draft, tree, path)? => {
+            announce(draft).and_then(|()| rows::erase(draft, tree, path))
+        }
+        Change::DeleteCurrent => Ok(()),
+        _ => Err(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED)),
+    }
+}
+
+/// Adds a version to a record, seals its value, and erases the versions beyond `max_versions`. Returns its number.
+pub(super) fn append_version(
+    draft: &mut Draft<'_>,
+    record: &mut SecretRecord,
+    config: &KvConfig,
+    cas: Option<i64>,
+    (status, created_by): (Status, Option<Arc<Attribution>>),
+    value: &[u8],
+) -> Result<u64, ChangeError> {
+    let blob = draft.reserve_blob();
+    let written = record.write(config, cas, NewVersion { status, blob, created_by }, draft.now())?;
+    rows::seal(draft, blob, record.id, written.number, value)?;
+    written.erase.into_iter().for_each(|blob| draft.erase_version(blob));
+    Ok(written.number)
+}
+
+/// The version that a selector leads to, if it has a value.
+pub(super) fn live<'r>(
+    record: &'r SecretRecord,
+    selector: Selector<'_>,
+    now: Timestamp,
+) -> Result<&'r Version, Refusal> {
+    match record.resolve(selector, now) {
+        Resolution::Live(version) => Ok(version),
+        Resolution::Deleted(version) => Err(Fault::Deleted(Some(version_metadata(record, version)?)).into()),
+        Resolution::Destroyed(version) => Err(Fault::Destroyed(Some(version_metadata(record, version)?)).into()),
+        Resolution::Disabled => Err(Refusal::Problem(Problem::SECRET_VERSION_DISABLED)),
+        Resolution::Absent => Err(Fault::Absent.into()),
+    }
+}
+
+/// The number of the current version as a compare-and-swap value.
+pub(super) fn current_cas(record: &SecretRecord) -> Option<i64> {
+    i64::try_from(record.current_number()).ok()
+}
+
+impl Writer<'_> {
+    fn apply(&self, draft: &mut Draft<'_>) -> Result<Applied, ChangeError> {
+        let (now, config) = (draft.now(), &self.config);
+        match self.authorization.operation() {
+            Change::Create { attributes, labels } => self.create(draft, attributes, labels),
+            Change::Write { data, cas, status } => self.write(draft, *cas, *status, data.expose()),
+            Change::Patch { data, cas } => self.patch(draft, cas, data.expose()),
+            Change::SetKey { key, value, cas } => self.set_key(draft, *cas, key, value),
+            Change::AddVersions(versions) => self.add_versions(draft, versions),
+            Change::DeleteCurrent => self.update_if_present(draft, Deed::Delete, |_, record| {
+                let deleted = record.delete_current(now).then(|| record.current_number());
+                self.authorization.facts().borrow_mut().version = deleted;
+                Ok(())
+            }),
+            // Vault attributes this as an update.
+            Change::DeleteVersions(numbers) => self.update_if_present(draft, Deed::Update, |_, record| {
+                record.delete(numbers, now);
+                Ok(())
+            }),
+            Change::DeleteAll => self.update_if_present(draft, Deed::Update, |_, record| {
+                self.change_deletions(record, Change::DeleteVersions, |record| {
+                    record.soft_delete(keyward_kv::Scope::Secret, now)
+                })
+            }),
+            Change::Undelete(numbers) => self.update_if_present(draft, Deed::Undelete, |_, record| {
+                record.undelete(config, numbers, now);
+                Ok(())
+            }),
+            Change::Destroy(numbers) => self.update_if_present(draft, Deed::Destroy, |draft, record| {
+                record.destroy(numbers).into_iter().for_each(|blob| draft.erase_version(blob));
+                Ok(())
+            }),
+            Change::Remove => Ok(remove(draft, self.mount, self.path).map(|()| Applied::default())?),
+            Change::UpdateMetadata(change, verb) => self.update_metadata(draft, change, *verb),
+            Change::Lifecycle(change) => self.lifecycle(draft, change),
+            Change::ForwardMetadata(..) | Change::ForwardConfig(_) => {
+                Err(Refusal::internal("a change for an external store was applied here").into())
+            }
+        }
+    }
+
+    /// The record as all earlier commands leave it, with its row key.
+    pub(super) fn current(&self, draft: &mut Draft<'_>) -> Result<Option<(Vec<u8>, SecretRecord)>, Refusal> {
+        Ok(rows::current(draft, self.mount, self.path)?.filter(|(_, record)| is_named(self.authorization, record)))
+    }
+
+    fn create(
+        &self,
+        draft: &mut Draft<'_>,
+        attributes: &Attributes,
+        labels: &BTreeMap<String, String>,
+    ) -> Result<Applied, ChangeError> {
+        if self.current(draft)?.is_some() {
+            return Err(ChangeError::Exists);
+        }
+        let custom_metadata = Some(CustomMetadata::Replace(labels.clone()));
+        let change = MetadataChange { custom_metadata, metadata_cas: Some(0), ..MetadataChange::default() };
+        let mut record = self.new_record(draft, &change)?;
+        // A team alone puts no format in use that an older release cannot read: it stays a label until one is.
+        let is_plain = attributes.classification == Attributes::UNSET.classification;
+        if !is_plain || formats::in_use(draft)? >= rows::ATTRIBUTES_FORMAT {
+            super::lifecycle::demand_attributes(draft)?;
+            record.attributes = attributes.clone();
+        }
+        let key = rows::register(draft, self.mount, self.path, record.id)?;
+        save(draft, &key, record, Vec::new())
+    }
+
+    fn new_record(&self, draft: &Draft<'_>, change: &MetadataChange) -> Result<SecretRecord, KvError> {
+        let mut record = SecretRecord::with_metadata(Id::random(draft.entropy()), change, &self.config, draft.now())?;
+        record.last_updated_by = self.caller.did(Deed::Create);
+        Ok(record)
+    }
+
+    fn write(
+        &self,
+        draft: &mut Draft<'_>,
+        cas: Option<i64>,
+        status: Status,
+        value: &[u8],
+    ) -> Result<Applied, ChangeError> {
+        let ((key, mut record), deed) = match self.current(draft)? {
+            Some(found) => (found, Deed::Update),
+            None if self.authorization.secret_id().is_some() => return Err(ChangeError::Missing),
+            None => {
+                SecretRecord::check_cas(None, &self.config, cas)?;
+                (rows::create(draft, self.mount, self.path)?, Deed::Create)
+            }
+        };
+        let number = append_version(draft, &mut record, &self.config, cas, (status, self.caller.did(deed)), value)?;
+        save(draft, &key, record, vec![number])
+    }
+
+    fn patch(
+        &self,
+        draft: &mut Draft<'_>,
+        cas: &Result<Option<i64>, Refusal>,
+        data: &[u8],
+    ) -> Result<Applied, ChangeError> {
+        let (key, mut record) = self.current(draft)?.ok_or(ChangeError::Missing)?;
+        let cas = cas.clone()?;
+        SecretRecord::check_cas(Some(&record), &self.config, cas)?;
+        let stored = match record.resolve(Selector::Current, draft.now()) {
+            Resolution::Live(version) => rows::open_in(draft, &record, version)?,
+            Resolution::Deleted(version) | Resolution::Destroyed(version) => {
+                return Err(ChangeError::CurrentRemoved(version_metadata(&record, version)?));
+            }
+            Resolution::Disabled | Resolution::Absent => return Err(ChangeError::Missing),
+        };
+        let merged = patch::merge(stored.expose(), data).map_err(|error| Refusal::internal(error.to_string()))?;
+        let (new, value) = ((Status::Current, self.caller.did(Deed::Patch)), to_stored(merged.expose()));
+        let number = append_version(draft, &mut record, &self.config, cas, new, value.expose())?;
+        save(draft, &key, record, vec![number])
+    }
+
+    fn set_key(
+        &self,
+        draft: &mut Draft<'_>,
+        cas: Option<i64>,
+        key: &str,
+        value: &SecretBytes,
+    ) -> Result<Applied, ChangeError> {
+        let found = self.current(draft)?.map(|(_, record)| record);
+        if let Some(record) = found.as_ref().filter(|_| self.authorization.needs_read()) {
+            rows::check_reason(&record.attributes, Reason::Disclose)?;
+        }
+        // Nothing can come between this read and the write, so `cas_required` is met.
+        let cas = cas.or(found.as_ref().map_or(Some(0), current_cas));
+        let before = match found.filter(|record| record.current_number() > 0) {
+            None => SecretBytes::new(b"{}".to_vec()),
+            Some(record) => from_stored(rows::open_in(draft, &record, live(&record, Selector::Current, draft.now())?)?),
+        };
+        self.write(draft, cas, Status::Current, with_key(&before, key, value)?.expose())
+    }
+
+    /// Only [`Verb::Write`] creates the secret.
+    fn update_metadata(
+        &self,
+        draft: &mut Draft<'_>,
+        change: &MetadataChange,
+        verb: Verb,
+    ) -> Result<Applied, ChangeError> {
+        let (key, record) = match self.current(draft)? {
+            None if verb == Verb::Patch => return Err(ChangeError::Missing),
+            None => {
+                let record = self.new_record(draft, change)?;
+                (rows::register(draft, self.mount, self.path, record.id)?, record)
+            }
+            Some((key, mut record)) => {
+                record.apply_metadata(change, &self.config, draft.now())?;
+                record.last_updated_by = self.caller.did(if verb == Verb::Patch { Deed::Patch } else { Deed::Update });
+                (key, record)
+            }
+        };
+        save(draft, &key, record, Vec::new())
+    }
+
+    /// Changes the record, and writes it if it differs afterwards. A missing secret is no error, as in Vault.
+    pub(super) fn update_if_present(
+        &self,
+        draft: &mut Draft<'_>,
+        deed: Deed,
+        change: impl FnOnce(&mut Draft<'_>, &mut SecretRecord) -> Result<(), ChangeError>,
+    ) -> Result<Applied, ChangeError> {
+        let Some((key, mut record)) = self.current(draft)? else { return Ok(Applied::default()) };
+        let before = record.clone();
+        change(draft, &mut record)?;
+        if record != before {
+            record.attribute(&before, self.caller.did(deed));
+            rows::put_record(draft, &key, &record)?;
+        }
+        Ok(Applied { record: Some(record), versions: Vec::new() })
+    }
+
+    /// Deletes or undeletes a whole secret. The versions are known only now, so parameter rules see them now.
+    pub(super) fn change_deletions(
+        &self,
+        record: &mut SecretRecord,
+        equivalent: fn(Vec<i64>) -> Change,
+        change: impl FnOnce(&mut SecretRecord) -> Result<(), LifecycleError>,
+    ) -> Result<(), ChangeError> {
+        let before: Vec<_> = record.versions.iter().map(|version| version.deletion).collect();
+        change(record)?;
+        let changed = record.versions.iter().zip(before).filter(|(version, before)| version.deletion != *before);
+        let numbers: Vec<i64> = changed.filter_map(|(version, _)| i64::try_from(version.number).ok()).collect();
+        if !numbers.is_empty() {
+            self.authorization.reauthorize(equivalent(numbers))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn save(
+    draft: &mut Draft<'_>,
+    key: &[u8],
+    record: SecretRecord,
+    versions: Vec<u64>,
+) -> Result<Applied, ChangeError> {
+    rows::put_record(draft, key, &record)?;
+    Ok(Applied { record: Some(record), versions })
+}
+
+/// An object with one key replaced, in its stored form.
+pub(super) fn with_key(object: &SecretBytes, key: &str, value: &SecretBytes) -> Result<SecretBytes, Refusal> {
+    let value = std::str::from_utf8(value.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
+    Ok(with_entry(object.expose(), key, value))
+}
+
+/// Removes a KV version 2 secret, so that watchers and the way back of a migration learn of it.
+pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
+    if !rows::exists_in(draft, rows::records(mount), path)? {
+        return Ok(());
+    }
+    tell_place(draft, mount, path)?;
+    migrated::remember_removal(draft, mount, path)?;
+    rows::erase(draft, rows::records(mount), path)
+}
+
+impl From<Refusal> for ChangeError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<StateError> for ChangeError {
+    fn from(error: StateError) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
+impl From<KvError> for ChangeError {
+    fn from(error: KvError) -> Self {
+        Self::Kv(error)
+    }
+}
+
+impl From<LifecycleError> for ChangeError {
+    fn from(error: LifecycleError) -> Self {
+        Self::Lifecycle(error)
+    }
+}

@@ -1,0 +1,17 @@
+//! Faces of the API beside Vault's.
+
+mod input;
+
+pub mod rest;
+
+pub mod bulk;
+
+pub mod events;
+
+pub mod grants;
+
+pub mod native;
+
+pub mod policies;
+
+pub mod search;

@@ -1,0 +1,219 @@
+//! Several operations in one request: `/v1/bulk`. Each is decided before the first one is done, and has a record of its own.
+
+mod copy;
+
+mod decide;
+
+mod input;
+
+mod run;
+
+use std::cell::Cell;
+
+use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
+use keyward_core::runtime::idempotency::Mark;
+use keyward_core::tables::engine::Stands;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+
+use self::decide::{Authorized, Decider, Records};
+use self::input::{Batch, Operation};
+use self::run::Failed;
+use crate::api::input::{Members, Query};
+
+/// The face, as the enforcement point knows it.
+pub static FACE: Engine =
+    Engine { kind: "bulk", stands: Stands::Fixed("bulk"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+
+const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "bulk",
+    at: "",
+    guard: Guard::Own,
+    told: Told::new(EventKind::Bulk, "", "kv2"),
+    first_secret: Some(input::first_secret),
+    act: Act::Later(|context, _| Box::pin(bulk(context))),
+    ..Endpoint::WRITE
+}];
+
+async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let session = context.session()?;
+    Query::read(&context.request.query, &[])?;
+    let known = ["operations", "continue_on_error", "atomic", "purpose"];
+    let batch = Batch::read(Members::of(context.params.body(), &known)?)?;
+    let decider = Decider::new(context, batch.purpose.as_deref())?;
+    let mark = Mark::of(context.request, &session.key, &*context.keys()?);
+    if let Some(purpose) = &batch.purpose {
+        context.note(|facts| facts.tell_purpose(purpose));
+    }
+    let records: Vec<Records> = batch.operations.iter().map(|_| Records::of(context)).collect();
+    let (mut proofs, mut refused) = (Vec::with_capacity(records.len()), Vec::new());
+    for (index, (operation, records)) in batch.operations.iter().zip(&records).enumerate() {
+        let is_repeated =
+            mark.is_some_and(|mark| mark.part(index).done(context.worker).is_ok_and(|done| done.is_some()));
+        let proof = match Box::pin(decider.decide(operation, records, is_repeated)).await {
+            Ok(proof) if batch.atomic && !proof.is_local() => Err(Refusal::explained(
+                Problem::PROVIDER_NOT_SUPPORTED,
+                "`atomic` is for secrets that stand in this server",
+            )),
+            Err(refusal) if !refusal.is_about_an_item() => return Err(refusal),
+            decided => decided,
+        };
+        refused.extend(proof.as_ref().err().map(|refusal| refusal.of_item(index)));
+        proofs.push(proof);
+        tokio::task::yield_now().await;
+    }
+    if let Some(first) = refused.first().filter(|_| batch.atomic || !batch.continue_on_error) {
+        let denied = refused.iter().any(|item| item.problem.is_denial());
+        return Err(Refusal::Items(if denied { Problem::ACCESS_DENIED } else { first.problem }, refused));
+    }
+    // Those that were refused are told each by itself.
+    context.note(|facts| facts.refused = None);
+    if batch.atomic {
+        let proofs: Vec<_> = proofs.into_iter().flatten().collect();
+        return all_or_none(context, &batch.operations, &proofs).await;
+    }
+    let results = one_by_one(context, &batch, proofs, &records, mark).await?;
+    Ok(Answer::bare(200, &json!({ "results": results })))
+}
+
+/// Does one after the other.
+async fn one_by_one(
+    context: &Context<'_>,
+    batch: &Batch<'_>,
+    proofs: Vec<Result<Authorized<'_>, Refusal>>,
+    records: &[Records],
+    mark: Option<Mark>,
+) -> Result<Vec<Value>, Refusal> {
+    let (mut results, mut stopped, mut metadata_bytes) = (Vec::with_capacity(proofs.len()), false, 0);
+    for (index, ((operation, proof), records)) in batch.operations.iter().zip(proofs).zip(records).enumerate() {
+        let result = match proof {
+            Err(refusal) => failure("refused", &refusal.into()),
+            Ok(_) if stopped => json!({ "status": "skipped" }),
+            Ok(proof) => {
+                let mark = mark.map(|mark| mark.part(index));
+                let done = Box::pin(run::one(&proof, mark.as_ref(), &mut metadata_bytes)).await;
+                if records.begun() {
+                    context.note(|facts| facts.progress.begun = true);
+                }
+                match done {
+                    Ok(done) => success(done),
+                    Err(Failed { refusal: Refusal::Repeated(done), .. }) => {
+                        success(json!({ "version": done.version, "repeated": true }))
+                    }
+                    // Nothing was done yet: another node may take all of it.
+                    Err(Failed { refusal: Refusal::NotLeader, .. }) if !context.facts().borrow().progress.begun => {
+                        return Err(Refusal::NotLeader);
+                    }
+                    Err(failed) => {
+                        stopped = !batch.continue_on_error || !is_about_a_secret(&failed.refusal);
+                        failure("failed", &failed)
+                    }
+                }
+            }
+        };
+        results.push(told(index, operation, result));
+    }
+    Ok(results)
+}
+
+/// Does all in one command, or nothing.
+async fn all_or_none(
+    context: &Context<'_>,
+    operations: &[Operation<'_>],
+    proofs: &[Authorized<'_>],
+) -> Result<Answer, Refusal> {
+    let at = Cell::new(0);
+    let facts_of = |proof: &Authorized<'_>| match proof {
+        Authorized::Metadata(metadata) => vec![metadata.facts().borrow().clone()],
+        Authorized::Change(change) => vec![change.facts().borrow().clone()],
+        Authorized::Copy(proof) => {
+            let write = proof.write.facts().borrow().clone();
+            std::iter::once(write).chain(proof.records().map(|facts| facts.borrow().clone())).collect()
+        }
+    };
+    let written = context.write_answer(
+        |draft| {
+            let mut results = Vec::with_capacity(operations.len());
+            for (index, (operation, proof)) in operations.iter().zip(proofs).enumerate() {
+                at.set(index);
+                results.push(told(index, operation, success(run::within(draft, proof)?)));
+                for facts in facts_of(proof) {
+                    context.also(draft, facts)?;
+                }
+            }
+            Ok(results)
+        },
+        |results| Ok(Answer::bare(200, &json!({ "results": results }))),
+    );
+    let written = written.await.map_err(|refusal| {
+        if is_about_a_secret(&refusal) {
+            Refusal::Items(refusal.problem(), vec![refusal.of_item(at.get())])
+        } else {
+            refusal
+        }
+    });
+    // What changed nothing was carried by no command.
+    let (outcome, code) = match &written {
+        Ok(_) => (EventOutcome::Success, None),
+        Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code)),
+        Err(refusal) => (EventOutcome::Error, Some(refusal.parts().code)),
+    };
+    if !context.facts().borrow().progress.begun {
+        let all = proofs.iter().flat_map(facts_of);
+        let recorded: Vec<_> = all.map(|facts| context.worker.record(&facts, outcome, code)).collect();
+        for record in recorded {
+            record.await?;
+        }
+    }
+    written
+}
+
+/// Whether something is wrong with one operation, and not with the server.
+fn is_about_a_secret(refusal: &Refusal) -> bool {
+    !matches!(
+        refusal,
+        Refusal::Sealed
+            | Refusal::NotLeader
+            | Refusal::OutcomeUnknown
+            | Refusal::AuditUnavailable
+            | Refusal::Repeated(_)
+            | Refusal::Internal(_)
+            | Refusal::Integrity(_)
+    )
+}
+
+fn success(mut done: Value) -> Value {
+    done["status"] = json!("done");
+    done
+}
+
+fn failure(status: &str, failed: &Failed) -> Value {
+    let problem = failed.refusal.problem();
+    let mut told = json!({ "status": status, "code": problem.code, "title": problem.title });
+    let text = match &failed.refusal {
+        Refusal::Explained(_, Detail::Text(text)) => Some((*text).to_owned()),
+        Refusal::Store(fault) => Some(fault.to_string()),
+        Refusal::Unavailable(text) => Some(text.to_string()),
+        Refusal::OutcomeUnknown => Some("it is not known whether this was done: read before you try again".to_owned()),
+        _ => None,
+    };
+    if let Some(text) = text {
+        told["detail"] = json!(text);
+    }
+    if let Some(stage) = failed.stage {
+        told["stage"] = json!(stage);
+    }
+    told
+}
+
+fn told(index: usize, operation: &Operation<'_>, mut result: Value) -> Value {
+    result["index"] = json!(index);
+    result["op"] = json!(operation.name());
+    result
+}
+
+#[cfg(test)]
+mod tests;

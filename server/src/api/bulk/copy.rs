@@ -1,0 +1,290 @@
+//! `copy` and `move`. The caller sees no value.
+
+use std::cell::RefCell;
+
+use keyward_kv::is_same;
+use keyward_model::SecretBytes;
+use keyward_policy::Operation;
+use keyward_providers::Fault;
+use keyward_providers::kv::Value;
+use keyward_state::Draft;
+use serde_json::json;
+
+use super::decide::AuthorizedCopy;
+use super::run::{self, Done, Failed, written};
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::authorization::secret::Versions;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use crate::api::input::signed;
+use keyward_secrets::store::History;
+use keyward_secrets::store::SecretStore;
+
+impl<'a> AuthorizedCopy<'a> {
+    /// Copies or moves a secret, with its records.
+    ///
+    /// # Errors
+    /// The source cannot be read, or the destination is not as expected.
+    pub(super) async fn run(&self) -> Result<Done, Failed> {
+        let (from_here, to_here) = (self.read.mount().is_local(), self.write.mount().is_local());
+        let copied = if from_here && to_here {
+            let done = written(self.write.worker(), self.write.facts(), None, |draft| {
+                let done = self.within(draft)?;
+                self.carry(draft, self.records())?;
+                Ok(done)
+            });
+            done.await.map_err(Failed::from)
+        } else if to_here {
+            self.import().await
+        } else {
+            self.export().await
+        };
+        match copied {
+            Err(failed) if self.copy.expected == Some(0) && failed.is_taken() => {
+                if !self.complete_earlier_copy().await? {
+                    return Err(failed);
+                }
+                self.delete_source().await?;
+                Ok(json!({ "unchanged": true }))
+            }
+            Ok(done) if !(from_here && to_here) => {
+                self.delete_source().await?;
+                Ok(done)
+            }
+            done => done,
+        }
+    }
+
+    /// The same as part of a command, if this server stores both secrets.
+    ///
+    /// # Errors
+    /// As [`AuthorizedCopy::run`].
+    pub(super) fn within(&self, draft: &mut Draft<'_>) -> Result<Done, Refusal> {
+        let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all)?;
+        let numbers = SecretStore::apply(draft, &self.authorize_write(versions)?)?.versions;
+        if let Some(delete) = &self.delete {
+            SecretStore::apply(draft, delete)?;
+        }
+        Ok(self.done(&numbers))
+    }
+
+    /// The records of the acts on the source.
+    pub(super) fn records(&self) -> impl Iterator<Item = &'a RefCell<Facts>> {
+        self.read_records().chain(self.delete.as_ref().map(Authorization::facts))
+    }
+
+    /// Whether a parameter rule of the destination looks at the values.
+    pub(super) fn has_parameter_rules(&self) -> Result<bool, Refusal> {
+        let Some(authorizer) = self.write.authorizer() else { return Ok(false) };
+        let path = format!("{}data/{}", self.write.mount().path, self.write.path());
+        Ok(authorizer.rights()?.reads_parameters(Operation::Create, &path)
+            || authorizer.rights()?.reads_parameters(Operation::Update, &path))
+    }
+
+    fn read_records(&self) -> impl Iterator<Item = &'a RefCell<Facts>> + use<'a> {
+        std::iter::once(self.read.facts()).chain(self.metadata.as_ref().map(Authorization::facts))
+    }
+
+    fn authorize_write(&self, versions: Versions) -> Result<Authorization<'a, Change>, Refusal> {
+        let (labels, cas) = (versions.labels.filter(|_| self.copy.custom), self.copy.expected.map(signed));
+        self.write.reauthorize(Change::AddVersions(Box::new(Versions { labels, cas, ..versions })))
+    }
+
+    /// Lets the command of the write carry other records, too.
+    fn carry(&self, draft: &mut Draft<'_>, others: impl Iterator<Item = &'a RefCell<Facts>>) -> Result<(), Refusal> {
+        for other in others {
+            let other = other.borrow().clone();
+            self.write.facts().borrow_mut().also(draft, other)?;
+        }
+        Ok(())
+    }
+
+    fn done(&self, numbers: &[u64]) -> Done {
+        let version = self.write.facts().borrow().version;
+        if self.copy.all { json!({ "version": version, "versions": numbers }) } else { json!({ "version": version }) }
+    }
+
+    /// From an external store to this server.
+    async fn import(&self) -> Result<Done, Failed> {
+        let versions = SecretStore::fetch_versions(&self.read, self.metadata.as_ref(), self.copy.all).await;
+        let write = self.authorize_write(record_failure(&self.read, versions).await?);
+        let write = record_failure(&self.write, write).await?;
+        let put = |draft: &mut Draft<'_>| {
+            let numbers = SecretStore::apply(draft, &write)?.versions;
+            self.carry(draft, self.read_records())?;
+            Ok(numbers)
+        };
+        Ok(self.done(&written(write.worker(), write.facts(), None, put).await?))
+    }
+
+    /// To an external store: one write for each version, so only one value is in memory at a time. The newest version is the
+    /// current one there, so pending ones are left out.
+    async fn export(&self) -> Result<Done, Failed> {
+        let (history, last, earlier) = record_failure(&self.read, self.source().await).await?;
+        self.check_values(&earlier, &last).await?;
+        // No value leaves before the reads are recorded.
+        self.read.record(Ok(())).await?;
+        if let Some(metadata) = &self.metadata {
+            metadata.record(Ok(())).await?;
+        }
+        let (mut expected, mut numbers, mut next) = (self.copy.expected, Vec::new(), 0);
+        let failed =
+            |refusal, numbers: &[u64]| Failed { refusal, stage: (!numbers.is_empty()).then_some("copied_in_part") };
+        while next <= earlier.len() {
+            let value = match earlier.get(next) {
+                Some(pinned) => {
+                    SecretStore::read_unless_gone(pinned).await.map_err(|refusal| failed(refusal, &numbers))?
+                }
+                None => Some(SecretBytes::new(last.expose().clone())),
+            };
+            next += 1;
+            let Some(value) = value else { continue };
+            match self.send(Change::write(value, expected.map(signed))).await {
+                Ok(version) => {
+                    numbers.extend(version);
+                    expected = version;
+                }
+                // A copy that was interrupted continues.
+                Err(refusal) if numbers.is_empty() && expected == Some(0) && is_cas_mismatch(&refusal) => {
+                    next = self.copied_before(&earlier).await;
+                    if next == 0 {
+                        return Err(refusal.into());
+                    }
+                    numbers.extend(1..=next as u64);
+                    expected = numbers.last().copied();
+                }
+                Err(refusal) => return Err(failed(refusal, &numbers)),
+            }
+        }
+        if self.copy.custom && !history.labels.is_empty() {
+            let sent = SecretStore::send_labels(&self.write, &history.labels, numbers.first() == Some(&1)).await;
+            SecretStore::record_sent(&self.write, sent).await.map_err(|refusal| failed(refusal, &numbers))?;
+        }
+        self.write.facts().borrow_mut().version = numbers.last().copied();
+        Ok(self.done(&numbers))
+    }
+
+    /// The history of the source, the value that is written last, and the authorizations for the versions before it.
+    async fn source(&self) -> Result<(History, SecretBytes, Vec<Authorization<'a, Read>>), Refusal> {
+        let history = match &self.metadata {
+            Some(metadata) => SecretStore::history(metadata).await?,
+            None => History::default(),
+        };
+        let last = SecretStore::read(&self.read).await?;
+        let current = last.version.map_or(1, |version| version.number);
+        let earlier = history.readable.iter().copied().filter(|number| self.copy.all && *number < current);
+        let earlier = SecretStore::authorize_versions(&self.read, earlier)?.into_values().collect();
+        Ok((history, last.data, earlier))
+    }
+
+    /// Shows each value to the parameter rules before the first is sent. A refusal half-way would leave an old value current.
+    async fn check_values(&self, earlier: &[Authorization<'_, Read>], last: &SecretBytes) -> Result<(), Refusal> {
+        if earlier.is_empty() || !self.has_parameter_rules()? {
+            return Ok(());
+        }
+        let check = |value| self.write.reauthorize(Change::write(value, self.copy.expected.map(signed))).map(drop);
+        for pinned in earlier {
+            if let Some(value) = record_failure(pinned, SecretStore::read_unless_gone(pinned).await).await? {
+                record_failure(&self.write, check(value)).await?;
+            }
+            tokio::task::yield_now().await;
+        }
+        record_failure(&self.write, check(SecretBytes::new(last.expose().clone()))).await
+    }
+
+    /// Authorizes and sends one write. Returns the number of the new version.
+    async fn send(&self, change: Change) -> Result<Option<u64>, Refusal> {
+        let write = record_failure(&self.write, self.write.reauthorize(change)).await?;
+        Ok(SecretStore::record_sent(&write, SecretStore::send(&write).await).await?.version)
+    }
+
+    /// How many of these versions the destination has, if they are the first ones and all that it has.
+    async fn copied_before(&self, earlier: &[Authorization<'_, Read>]) -> usize {
+        let Some(compare) = &self.compare else { return 0 };
+        let newest = recorded_read(compare).await.and_then(|found| found.version);
+        let count =
+            newest.and_then(|newest| usize::try_from(newest.number).ok()).filter(|count| *count <= earlier.len());
+        let Some(count) = count else { return 0 };
+        for (number, source) in (1..=count as u64).zip(earlier) {
+            let pinned = compare.reauthorize(Read::new(VersionSelector::Number(number), compare.operation().reason));
+            let Ok(pinned) = pinned else { return 0 };
+            if !has_same_value(&pinned, source).await {
+                return 0;
+            }
+        }
+        count
+    }
+
+    /// Whether the destination is an earlier copy of the source, as far as the caller may know that: it has the value, and the
+    /// versions and labels that were asked for. Labels that an interrupted copy left out are sent now.
+    async fn complete_earlier_copy(&self) -> Result<bool, Failed> {
+        let Some(compare) = &self.compare else { return Ok(false) };
+        let Some(there) = recorded_read(compare).await else { return Ok(false) };
+        let Some(here) = recorded_read(&self.read).await else { return Ok(false) };
+        if !is_same(there.data.expose(), here.data.expose()) {
+            return Ok(false);
+        }
+        let Some(metadata) = &self.metadata else { return Ok(true) };
+        let history = SecretStore::history(metadata).await?;
+        let earlier = history.readable.iter().filter(|number| **number < history.current).count() as u64;
+        // This server keeps the numbers of versions, an external store counts from 1.
+        let copied_as = if self.write.mount().is_local() { history.current } else { earlier + 1 };
+        if self.copy.all && earlier > 0 && there.version.as_ref().map(|version| version.number) != Some(copied_as) {
+            return Ok(false);
+        }
+        let shown = there.metadata.as_deref().and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        let labels = shown.map(|mut shown| shown["custom_metadata"].take()).unwrap_or_default();
+        if !self.copy.custom || history.labels.is_empty() || labels == json!(history.labels) {
+            return Ok(true);
+        }
+        if self.write.mount().is_local() || labels.as_object().is_some_and(|labels| !labels.is_empty()) {
+            return Ok(false);
+        }
+        let sent = SecretStore::send_labels(&self.write, &history.labels, false).await;
+        let recorded = SecretStore::record_sent(&self.write, sent).await;
+        recorded.map(|_| true).map_err(|refusal| Failed { refusal, stage: Some("copied_in_part") })
+    }
+
+    /// Deletes all versions of the source of a move.
+    async fn delete_source(&self) -> Result<(), Failed> {
+        let (Some(delete), Some(metadata)) = (&self.delete, &self.metadata) else { return Ok(()) };
+        let deleted = async {
+            if delete.mount().is_local() {
+                return run::change(delete, None).await;
+            }
+            let numbers = SecretStore::history(metadata).await?.undeleted.into_iter().map(signed).collect();
+            run::change(&record_failure(delete, delete.reauthorize(Change::DeleteVersions(numbers))).await?, None).await
+        };
+        deleted.await.map(drop).map_err(|refusal| Failed { refusal, stage: Some("copied") })
+    }
+}
+
+impl Failed {
+    /// Whether the destination may exist already, and nothing was done. A caller with `create` alone is denied then.
+    fn is_taken(&self) -> bool {
+        self.stage.is_none() && (is_cas_mismatch(&self.refusal) || self.refusal == Refusal::Denied)
+    }
+}
+
+fn is_cas_mismatch(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::Store(fault) if **fault == Fault::CasMismatch)
+}
+
+/// Records a step that failed. A successful one is recorded with the write.
+async fn record_failure<O, T>(authorization: &Authorization<'_, O>, step: Result<T, Refusal>) -> Result<T, Refusal> {
+    if step.is_ok() { step } else { authorization.record(step).await }
+}
+
+async fn recorded_read(read: &Authorization<'_, Read>) -> Option<Value> {
+    read.record(SecretStore::read(read).await).await.ok()
+}
+
+async fn has_same_value(one: &Authorization<'_, Read>, other: &Authorization<'_, Read>) -> bool {
+    match (recorded_read(one).await, recorded_read(other).await) {
+        (Some(one), Some(other)) => is_same(one.data.expose(), other.data.expose()),
+        _ => false,
+    }
+}

@@ -1,0 +1,266 @@
+//! Authorizes the operations of a batch, all of them before the first one runs. The store checks again whatever depends on the
+//! state, which earlier operations may change.
+
+use std::cell::{Cell, RefCell};
+
+use keyward_core::audit::record::{Facts, Others};
+use keyward_core::authorization::secret::{
+    Authorization, Authorizer, Change, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
+};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::question::Question;
+use keyward_kv::to_stored;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::{SecretBytes, SecretUri};
+use keyward_secrets::store::SecretStore;
+
+use super::input::{Copy, Operation, key};
+use crate::api::input::{signed, whole_value};
+
+/// The audit records of one operation: one for each act on a secret.
+pub(super) struct Records([RefCell<Facts>; 5]);
+
+/// An operation that may run.
+pub(super) enum Authorized<'a> {
+    /// `read_metadata`.
+    Metadata(Authorization<'a, ReadMetadata>),
+    /// A change of one secret.
+    Change(Authorization<'a, Change>),
+    /// `copy` and `move`.
+    Copy(Box<AuthorizedCopy<'a>>),
+}
+
+/// The authorizations for the parts of a copy.
+pub(super) struct AuthorizedCopy<'a> {
+    /// The request.
+    pub(super) copy: &'a Copy,
+    /// Of the named version of the source, or its current one.
+    pub(super) read: Authorization<'a, Read>,
+    /// Of the destination. The values are authorized when they are known.
+    pub(super) write: Authorization<'a, Change>,
+    /// Of the source, for all versions or for the labels.
+    pub(super) metadata: Option<Authorization<'a, ReadMetadata>>,
+    /// Of the source of a move.
+    pub(super) delete: Option<Authorization<'a, Change>>,
+    /// Of the destination, if the caller may read it: to find that a copy is there already.
+    pub(super) compare: Option<Authorization<'a, Read>>,
+}
+
+impl Records {
+    /// For one operation of a request.
+    pub(super) fn of(context: &Context<'_>) -> Self {
+        let own = Facts { others: Others::default(), object: None, ..context.facts().borrow().clone() };
+        Self(std::array::from_fn(|_| RefCell::new(own.clone())))
+    }
+
+    /// Whether something was done that stays.
+    pub(super) fn begun(&self) -> bool {
+        self.0.iter().any(|facts| facts.borrow().progress.begun)
+    }
+}
+
+impl Authorized<'_> {
+    /// Whether this server stores all secrets of the operation.
+    pub(super) fn is_local(&self) -> bool {
+        match self {
+            Self::Metadata(metadata) => metadata.mount().is_local(),
+            Self::Change(change) => change.mount().is_local(),
+            Self::Copy(copy) => copy.read.mount().is_local() && copy.write.mount().is_local(),
+        }
+    }
+}
+
+/// Bytes of values that one batch opens ahead for parameter rules. Those of later copies are checked when they run.
+const OPENED_AHEAD_BYTES_MAX: usize = 4 << 20;
+
+/// Decides about the operations of one batch.
+pub(super) struct Decider<'c, 'a> {
+    context: &'c Context<'a>,
+    authorizer: Authorizer<'a>,
+    purpose: Option<&'a str>,
+    opened_bytes: Cell<usize>,
+}
+
+impl<'c, 'a> Decider<'c, 'a> {
+    /// For a batch with this purpose.
+    ///
+    /// # Errors
+    /// The request has no token.
+    pub(super) fn new(context: &'c Context<'a>, purpose: Option<&'a str>) -> Result<Self, Refusal> {
+        Ok(Self {
+            context,
+            authorizer: context.authorizer()?.with_purpose(purpose),
+            purpose,
+            opened_bytes: Cell::new(0),
+        })
+    }
+
+    /// Decides about one operation. With `is_repeated` it was done before, so that its secret exists because of it.
+    ///
+    /// # Errors
+    /// It is not allowed, which has a record by then; or nothing can be decided.
+    pub(super) async fn decide(
+        &self,
+        operation: &'a Operation<'_>,
+        records: &'a Records,
+        is_repeated: bool,
+    ) -> Result<Authorized<'a>, Refusal> {
+        let [facts, ..] = &records.0;
+        let numbers = |numbers: &[u64]| numbers.iter().copied().map(signed).collect();
+        let (kind, uri, change) = match operation {
+            Operation::Copy(copy) => return Ok(Authorized::Copy(Box::new(self.copy(copy, records).await?))),
+            Operation::ReadMetadata { uri } => {
+                return self
+                    .authorize(EventKind::MetadataRead, uri, ReadMetadata, facts)
+                    .await
+                    .map(Authorized::Metadata);
+            }
+            Operation::Set { uri, value, expected } => {
+                let cas = expected.map(signed);
+                let change = match key(uri) {
+                    Some(key) => Change::SetKey { key, value: SecretBytes::new(value.text().as_bytes().to_vec()), cas },
+                    None => Change::write(to_stored(whole_value(*value).expose()), cas),
+                };
+                (EventKind::VersionCreated, uri, change)
+            }
+            Operation::Delete { uri, versions: None } => (EventKind::SecretDeleted, uri, Change::DeleteCurrent),
+            Operation::Delete { uri, versions: Some(versions) } => {
+                (EventKind::SecretDeleted, uri, Change::DeleteVersions(numbers(versions)))
+            }
+            Operation::Undelete { uri, versions } => {
+                (EventKind::SecretUndeleted, uri, Change::Undelete(numbers(versions)))
+            }
+            Operation::Destroy { uri, versions } => {
+                (EventKind::VersionDestroyed, uri, Change::Destroy(numbers(versions)))
+            }
+        };
+        let change = self.authorize(kind, uri, change, facts).await?;
+        if !is_repeated {
+            self.precheck(&change, SecretStore::check_existence(&change).await).await?;
+        }
+        Ok(Authorized::Change(change))
+    }
+
+    async fn copy(&self, copy: &'a Copy, records: &'a Records) -> Result<AuthorizedCopy<'a>, Refusal> {
+        let Records([read, write, metadata, delete, compare]) = records;
+        let (from, to) = (&copy.from, &copy.to);
+        let tables = self.context.worker.tables()?;
+        let is_export = tables.mounts.get(&format!("{}/", to.mount())).is_some_and(|mount| !mount.is_local());
+        let reason = if is_export { Reason::Export } else { Reason::Copy };
+        let read = self.authorize(EventKind::SecretPermit, from, Read::new(copy.version.clone(), reason), read).await?;
+        let write =
+            self.authorize(EventKind::VersionCreated, to, Change::add_later(copy.expected.map(signed)), write).await?;
+        let metadata = if copy.custom || copy.all {
+            Some(self.authorize(EventKind::MetadataRead, from, ReadMetadata, metadata).await?)
+        } else {
+            None
+        };
+        let delete = if copy.moves {
+            Some(self.authorize(EventKind::SecretDeleted, from, Change::DeleteAll, delete).await?)
+        } else {
+            None
+        };
+        compare.borrow_mut().set(EventKind::SecretPermit, "read", "kv2");
+        let current = Read::new(VersionSelector::Current, Reason::Copy);
+        let compare = self.authorizer.with_record(compare).authorize_uri(to, current).ok();
+        // A copy that is there already needs no `update`, and `expected_version` keeps it from changing anything.
+        if !(write.is_create_only() && copy.expected == Some(0) && compare.is_some()) {
+            self.precheck(&write, SecretStore::check_existence(&write).await).await?;
+        }
+        let authorized = AuthorizedCopy { copy, read, write, metadata, delete, compare };
+        self.precheck_value(&authorized, &authorized.read).await?;
+        self.precheck_history(&authorized).await?;
+        Ok(authorized)
+    }
+
+    /// Shows a value of the source to the parameter rules of the destination, if there are any.
+    async fn precheck_value(
+        &self,
+        authorized: &AuthorizedCopy<'_>,
+        read: &Authorization<'_, Read>,
+    ) -> Result<(), Refusal> {
+        if self.opened_bytes.get() > OPENED_AHEAD_BYTES_MAX || !authorized.has_parameter_rules()? {
+            return Ok(());
+        }
+        let AuthorizedCopy { copy, write, .. } = authorized;
+        // A source that cannot be read yet is reported when the operation runs.
+        let Ok(Some(value)) = SecretStore::read_unless_gone(read).await else { return Ok(()) };
+        self.opened_bytes.set(self.opened_bytes.get() + value.expose().len());
+        self.precheck(write, write.reauthorize(Change::write(value, copy.expected.map(signed))).map(drop)).await
+    }
+
+    /// Checks the parts of a copy that depend on the versions and labels which the source has now.
+    async fn precheck_history(&self, authorized: &AuthorizedCopy<'_>) -> Result<(), Refusal> {
+        let AuthorizedCopy { copy, read, write, metadata: Some(metadata), delete, .. } = authorized else {
+            return Ok(());
+        };
+        let Ok(history) = SecretStore::history(metadata).await else { return Ok(()) };
+        if copy.all {
+            let others = || history.readable.iter().copied().filter(|number| *number != history.current);
+            match SecretStore::authorize_versions(read, others()) {
+                Ok(pinned) => {
+                    // An external store does not get pending versions.
+                    let last = if write.mount().is_local() { u64::MAX } else { history.current };
+                    for (_, version) in pinned.range(..=last) {
+                        self.precheck_value(authorized, version).await?;
+                    }
+                }
+                Err(refusal) => self.precheck(read, Err(refusal)).await?,
+            }
+            // An external store gets one write for each version.
+            if !write.mount().is_local() && others().any(|number| number < history.current) {
+                self.precheck(write, write.check_existence(true)).await?;
+            }
+        }
+        if copy.custom {
+            let checked = SecretStore::check_labels(write, &history.labels, copy.expected == Some(0)).await;
+            self.precheck(write, checked).await?;
+        }
+        if let Some(delete) = delete.as_ref().filter(|_| !history.undeleted.is_empty()) {
+            let numbers = Change::DeleteVersions(history.undeleted.iter().copied().map(signed).collect());
+            self.precheck(delete, delete.reauthorize(numbers).map(drop)).await?;
+        }
+        Ok(())
+    }
+
+    async fn authorize<O: SecretOperation>(
+        &self,
+        kind: EventKind,
+        uri: &SecretUri,
+        operation: O,
+        facts: &'a RefCell<Facts>,
+    ) -> Result<Authorization<'a, O>, Refusal> {
+        facts.borrow_mut().set(kind, operation.action().name(), "kv2");
+        match self.authorizer.with_record(facts).authorize_uri(uri, operation) {
+            Err(refusal) if refusal.is_about_an_item() => Err(self.refuse(facts, refusal).await),
+            authorized => authorized,
+        }
+    }
+
+    /// Refuses the operation if a check ahead of it was denied. Any other failure is left to the operation itself.
+    async fn precheck<O>(
+        &self,
+        authorization: &Authorization<'_, O>,
+        checked: Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        match checked {
+            Err(refusal) if refusal.is_denial() => Err(self.refuse(authorization.facts(), refusal).await),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records a refusal, and remembers the first one for whoever asks why.
+    async fn refuse(&self, facts: &RefCell<Facts>, refusal: Refusal) -> Refusal {
+        let (context, worker) = (self.context, self.context.worker);
+        if context.facts().borrow().refused.is_none() {
+            let question = facts.borrow().refused_question.clone();
+            let question = question.map(|question| Question { purpose: self.purpose, ..Question::clone(&question) });
+            let action = facts.borrow().action;
+            let refused = worker.note_refused(self.authorizer.session(), context.request, action, question.as_ref());
+            context.note(|facts| facts.refused = Some(refused));
+        }
+        let recorded = worker.record(&facts.borrow(), EventOutcome::Deny, Some(refusal.parts().code));
+        recorded.await.err().unwrap_or(refusal)
+    }
+}

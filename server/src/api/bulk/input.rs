@@ -1,0 +1,255 @@
+//! What a request for several operations may say.
+
+use keyward_cedar::Action;
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::{Form, Selector, unescape};
+use keyward_wire::fields::Params;
+use keyward_wire::json::{Kind, Raw};
+
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::SecretOperation;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use crate::api::input::Members;
+use crate::api::input::invalid;
+use crate::api::input::purpose;
+
+/// Operations of one request.
+const OPERATIONS_MAX: usize = 200;
+/// Versions that one operation names.
+const VERSIONS_MAX: usize = 100;
+
+/// A request.
+pub(super) struct Batch<'a> {
+    /// What is to be done, in order.
+    pub(super) operations: Vec<Operation<'a>>,
+    /// Whether the others are done where one is refused or fails.
+    pub(super) continue_on_error: bool,
+    /// Whether all is done in one step or nothing.
+    pub(super) atomic: bool,
+    /// What for.
+    pub(super) purpose: Option<String>,
+}
+
+/// One operation.
+pub(super) enum Operation<'a> {
+    /// A new version, or one entry of it.
+    Set { uri: SecretUri, value: Raw<'a>, expected: Option<u64> },
+    /// Soft deletion of the current version, or of these.
+    Delete { uri: SecretUri, versions: Option<Vec<u64>> },
+    /// And back.
+    Undelete { uri: SecretUri, versions: Vec<u64> },
+    /// Values gone for good.
+    Destroy { uri: SecretUri, versions: Vec<u64> },
+    /// All but the values.
+    ReadMetadata { uri: SecretUri },
+    /// A secret at another place.
+    Copy(Copy),
+}
+
+/// What is to come where.
+pub(super) struct Copy {
+    /// The source.
+    pub(super) from: SecretUri,
+    /// The destination.
+    pub(super) to: SecretUri,
+    /// The version of the source that becomes current.
+    pub(super) version: VersionSelector,
+    /// Whether all other readable versions come along.
+    pub(super) all: bool,
+    /// Whether its custom metadata come along.
+    pub(super) custom: bool,
+    /// The version that the destination must have; 0 for none.
+    pub(super) expected: Option<u64>,
+    /// Whether the source is deleted then.
+    pub(super) moves: bool,
+}
+
+impl<'a> Batch<'a> {
+    /// Reads a body.
+    ///
+    /// # Errors
+    /// What is wrong with it, or with which operations.
+    pub(super) fn read(body: Members<'a>) -> Result<Self, Refusal> {
+        const WHY: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
+        let list = body.get("operations").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
+        let list: Vec<_> = list.elements().take(OPERATIONS_MAX + 1).collect();
+        if !(1..=OPERATIONS_MAX).contains(&list.len()) || list.iter().any(|item| item.kind() != Kind::Object) {
+            return Err(invalid(WHY));
+        }
+        let (mut operations, mut faults) = (Vec::with_capacity(list.len()), Vec::new());
+        for (index, item) in list.into_iter().enumerate() {
+            match Operation::read(item) {
+                Ok(operation) => operations.push(operation),
+                Err(refusal) => faults.push(refusal.of_item(index)),
+            }
+        }
+        if let Some(first) = faults.first() {
+            return Err(Refusal::Items(first.problem, faults));
+        }
+        Ok(Self {
+            operations,
+            continue_on_error: flag(body, "continue_on_error", "`continue_on_error` must be true or false")?
+                .unwrap_or_default(),
+            atomic: flag(body, "atomic", "`atomic` must be true or false")?.unwrap_or_default(),
+            purpose: purpose(body)?,
+        })
+    }
+}
+
+/// The secret and the action of the first operation.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
+    let first = params.body()?.raw().get("operations")?.elements().next()?;
+    Some(match Operation::read(first).ok()? {
+        Operation::Set { uri, .. } => (uri, Action::Write),
+        Operation::Delete { uri, .. } => (uri, Action::Delete),
+        Operation::Undelete { uri, .. } => (uri, Action::Undelete),
+        Operation::Destroy { uri, .. } => (uri, Action::Destroy),
+        Operation::ReadMetadata { uri } => (uri, ReadMetadata.action()),
+        Operation::Copy(copy) => (copy.from, Action::Read),
+    })
+}
+
+impl<'a> Operation<'a> {
+    /// Its name.
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Set { .. } => "set",
+            Self::Delete { .. } => "delete",
+            Self::Undelete { .. } => "undelete",
+            Self::Destroy { .. } => "destroy",
+            Self::ReadMetadata { .. } => "read_metadata",
+            Self::Copy(copy) if copy.moves => "move",
+            Self::Copy(_) => "copy",
+        }
+    }
+
+    fn read(item: Raw<'a>) -> Result<Self, Refusal> {
+        const WHY: &str = "`op` must be set, delete, undelete, destroy, read_metadata, copy or move";
+        let name = item.get("op").and_then(Raw::string).ok_or_else(|| invalid(WHY))?;
+        let members = |known: &[&str]| Members::within(item, known);
+        Ok(match name.as_ref() {
+            "set" => {
+                let item = members(&["op", "uri", "value", "expected_version"])?;
+                let uri = uri(item, "uri")?;
+                check_selector(&uri)?;
+                set(item, uri)?
+            }
+            "delete" => {
+                let item = members(&["op", "uri", "versions"])?;
+                let versions = item.get("versions").map(|_| versions(item)).transpose()?;
+                Self::Delete { uri: whole(item, "uri")?, versions }
+            }
+            "undelete" => {
+                let item = members(&["op", "uri", "versions"])?;
+                Self::Undelete { uri: whole(item, "uri")?, versions: versions(item)? }
+            }
+            "destroy" => {
+                let item = members(&["op", "uri", "versions"])?;
+                Self::Destroy { uri: whole(item, "uri")?, versions: versions(item)? }
+            }
+            "read_metadata" => Self::ReadMetadata { uri: whole(members(&["op", "uri"])?, "uri")? },
+            "copy" => {
+                let known = ["op", "from", "to", "all_versions", "custom_metadata", "expected_version"];
+                Self::Copy(Copy::read(members(&known)?, false)?)
+            }
+            "move" => {
+                Self::Copy(Copy::read(members(&["op", "from", "to", "custom_metadata", "expected_version"])?, true)?)
+            }
+            "rotate" => {
+                return Err(Refusal::explained(Problem::PROVIDER_NOT_SUPPORTED, "this server does not rotate secrets"));
+            }
+            _ => return Err(invalid(WHY)),
+        })
+    }
+}
+
+fn set<'a>(item: Members<'a>, uri: SecretUri) -> Result<Operation<'a>, Refusal> {
+    let value = item.get("value");
+    if uri.key().is_some() {
+        let value = value.filter(|raw| raw.kind() != Kind::Null);
+        let value = value.ok_or_else(|| invalid("`value` must be the new value of the key that `uri` names"))?;
+        let expected = item.get("expected_version").map(|_| expected(item)).transpose()?.flatten();
+        return Ok(Operation::Set { uri, value, expected });
+    }
+    let value = value.filter(|raw| matches!(raw.kind(), Kind::String | Kind::Object));
+    let value = value.ok_or_else(|| invalid("`value` must be a text or an object"))?;
+    Ok(Operation::Set { uri, value, expected: expected(item)? })
+}
+
+impl Copy {
+    fn read(item: Members<'_>, moves: bool) -> Result<Self, Refusal> {
+        let (from, to) = (uri(item, "from")?, whole(item, "to")?);
+        if from.key().is_some() {
+            return Err(invalid("`from` must name a whole secret: without `#`"));
+        }
+        let all = flag(item, "all_versions", "`all_versions` must be true or false")?.unwrap_or(moves);
+        let version = match (from.selector(), all) {
+            (None, _) => VersionSelector::Current,
+            (Some(Selector::Version(number)), false) => VersionSelector::Number(u64::from(*number)),
+            (Some(_), true) => return Err(invalid("`from` must not name a version where all come along")),
+            (Some(Selector::Alias(_)), _) => return Err(invalid("`from` must name a version by its number")),
+        };
+        if from.base() == to.base() {
+            return Err(invalid("`from` and `to` are the same secret"));
+        }
+        Ok(Self {
+            from,
+            to,
+            version,
+            all,
+            custom: flag(item, "custom_metadata", "`custom_metadata` must be true or false")?.unwrap_or(moves),
+            expected: if item.get("expected_version").is_some() { expected(item)? } else { Some(0) },
+            moves,
+        })
+    }
+}
+
+fn uri(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
+    const WHY: &str = "the secret must be given by its URI, like keyward+kv2://secret/prod/app/db, in `uri`; for copy and move in \
+                       `from` and `to`";
+    Ok(SecretUri::parse(&item.text(name, WHY)?.ok_or_else(|| invalid(WHY))?, Form::Secret)?)
+}
+
+/// The URI of a secret without a key or version.
+fn whole(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
+    let uri = uri(item, name)?;
+    check_selector(&uri)?;
+    if uri.key().is_some() { Err(invalid("the URI must name a whole secret here: without `#`")) } else { Ok(uri) }
+}
+
+fn check_selector(uri: &SecretUri) -> Result<(), Refusal> {
+    match uri.selector() {
+        Some(_) => Err(invalid("the URI must name no version here: `versions` does, where there is a choice")),
+        None => Ok(()),
+    }
+}
+
+/// The key that a URI names, as the value has it.
+pub(super) fn key(uri: &SecretUri) -> Option<String> {
+    uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()))
+}
+
+fn expected(item: Members<'_>) -> Result<Option<u64>, Refusal> {
+    const WHY: &str =
+        "`expected_version` must be given: the current version of the secret (0 if there is none), or null for any";
+    item.number_or_null("expected_version", WHY)
+}
+
+fn versions(item: Members<'_>) -> Result<Vec<u64>, Refusal> {
+    const WHY: &str = "`versions` must be a list of 1 to 100 numbers of versions";
+    let list = item.get("versions").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
+    let number = |raw: Raw<'_>| raw.text().parse::<u32>().ok().filter(|number| *number > 0).map(u64::from);
+    let numbers: Option<Vec<u64>> = list.elements().take(VERSIONS_MAX + 1).map(number).collect();
+    numbers.filter(|numbers| (1..=VERSIONS_MAX).contains(&numbers.len())).ok_or_else(|| invalid(WHY))
+}
+
+fn flag(item: Members<'_>, name: &str, why: &'static str) -> Result<Option<bool>, Refusal> {
+    match item.get(name).map(|raw| raw.text()) {
+        None => Ok(None),
+        Some("false") => Ok(Some(false)),
+        Some("true") => Ok(Some(true)),
+        Some(_) => Err(invalid(why)),
+    }
+}

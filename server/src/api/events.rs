@@ -1,0 +1,99 @@
+//! `GET /v1/events`: changes as they happen, as server-sent events.
+
+mod watcher;
+
+use std::io::Write as _;
+
+use http::{HeaderName, HeaderValue};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
+use keyward_core::runtime::events::Place;
+use keyward_core::runtime::events::change::{Kind, Told as Change};
+use keyward_core::tables::engine::Stands;
+use keyward_model::event::EventKind;
+use keyward_model::secret_uri::{Form as UriForm, SecretUri};
+use keyward_wire::answer::{Answer, EVENT_STREAM, Form};
+use serde_json::{Map, Value, json};
+
+use self::watcher::{Message, Wish};
+use crate::api::input::{Query, invalid};
+
+/// The face, as the enforcement point knows it.
+pub static FACE: Engine =
+    Engine { kind: "events", stands: Stands::Fixed("events/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+
+const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "events.watch",
+    at: "",
+    guard: Guard::Own,
+    told: Told::new(EventKind::SysRead, "read", "events"),
+    act: Act::Now(|context, _| watch(context)),
+    ..Endpoint::READ
+}];
+
+/// Milliseconds after which a client comes again.
+const RETRY_MS: u32 = 1000;
+
+fn watch(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.session()?;
+    let query = Query::read(&context.request.query, &["prefix", "types"])?;
+    let uri = match query.get("prefix") {
+        None => None,
+        Some(text) => {
+            let form = if text.ends_with('/') { UriForm::Prefix } else { UriForm::Secret };
+            Some(SecretUri::parse(text, form)?.base())
+        }
+    };
+    let types = query.get("types").into_iter().flat_map(|names| names.split(','));
+    let kinds = types.map(|name| Kind::ALL.iter().find(|kind| kind.name() == name).copied());
+    let kinds =
+        kinds.collect::<Option<_>>().ok_or_else(|| invalid("`types` has names of events, with commas between"))?;
+    if context.request.wrap_ttl.is_some() {
+        return Err(invalid("a stream cannot be wrapped"));
+    }
+    if context.request.head {
+        return Ok(Answer::new(200, Form::Text(EVENT_STREAM, Vec::new())));
+    }
+    let after = context.request.headers.get("last-event-id");
+    let after = after.map(|id| id.to_str().unwrap_or_default().to_owned()).filter(|id| !id.is_empty());
+    let stream = watcher::watch(context, Wish { uri, kinds, after }, write)?;
+    let mut answer = Answer::new(200, Form::Stream(EVENT_STREAM, stream));
+    // Proxies that collect answers would hold events back.
+    answer.headers.push((HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")));
+    Ok(answer)
+}
+
+/// As the standard of server-sent events has it. An id without data moves the client on, and tells it nothing.
+fn write(message: &Message<'_>, text: &mut Vec<u8>) {
+    let written = match message {
+        Message::At(place) => write!(text, "retry: {RETRY_MS}\nid: {place}\n\n"),
+        Message::Resync(place) => event(text, *place, "resync", &json!({ "type": "resync" })),
+        Message::Change(place, change, uri) => event(text, *place, change.kind.name(), &shown(change, uri.as_deref())),
+    };
+    drop(written); // memory takes everything
+}
+
+fn event(text: &mut Vec<u8>, place: Place, name: &str, data: &Value) -> std::io::Result<()> {
+    write!(text, "id: {place}\nevent: {name}\ndata: {data}\n\n")
+}
+
+fn shown(change: &Change, uri: Option<&str>) -> Value {
+    let mut shown =
+        Map::from_iter([("type".to_owned(), json!(change.kind.name())), ("time".to_owned(), json!(change.time))]);
+    let mut add = |name: &str, value: Option<Value>| {
+        if let Some(value) = value {
+            shown.insert(name.to_owned(), value);
+        }
+    };
+    add("resource_ref", change.reference.as_ref().map(|reference| json!(reference)));
+    add("uri", uri.map(|uri| json!(uri)));
+    add("version", change.version.map(|version| json!(version)));
+    add("alias", change.alias.as_ref().map(|alias| json!(alias)));
+    add("grant_id", change.grant.map(|id| json!(format!("gr_{}", String::from_utf8_lossy(&id.text())))));
+    add("policy_version", change.policy_version.as_ref().map(|version| json!(version)));
+    Value::Object(shown)
+}
+
+#[cfg(test)]
+mod tests;

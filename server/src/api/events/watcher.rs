@@ -1,0 +1,243 @@
+//! One watcher: a task on the thread of its connection. It ends with its client, its token or its time.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context as Polling, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::body::{Body, Frame};
+use keyward_cedar::Sender;
+use keyward_core::audit::record::Facts;
+use keyward_core::audit::references;
+use keyward_core::authorization::secret::Authorizer;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::token::Session;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::grants::rows::{holder, is_holder};
+use keyward_core::request::Request;
+use keyward_core::runtime::events::change::{Heard, Kind, Told};
+use keyward_core::runtime::events::{Events, Place};
+use keyward_core::runtime::worker::Worker;
+use keyward_policy::Operation;
+use keyward_secrets::store::SecretStore;
+use keyward_wire::answer::{BoxError, Stream};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// The path that policies name to let somebody hear of all changes, also of secrets that they may not see, or of none.
+const PATH: &str = "events";
+/// How long one stream lasts.
+const LIFE: Duration = Duration::from_secs(15 * 60);
+/// How often something is sent, so that both sides know that the other is there.
+const BEAT: Duration = Duration::from_secs(15);
+/// The least time between two looks: what comes meanwhile is sent together, and the thread that changes the state wakes nobody who
+/// is awake.
+const REST: Duration = Duration::from_millis(20);
+/// How long a client may take for what it was sent.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Changes that are looked at before others get their turn.
+const CHANGES_MAX: usize = 64;
+/// Pieces on their way to the client.
+const PIECES_MAX: usize = 2;
+
+/// What somebody watches for.
+#[derive(Debug, Default)]
+pub(super) struct Wish {
+    /// Only secrets whose URI is this one, or begins with it if it ends with a slash.
+    pub(super) uri: Option<String>,
+    /// Only these kinds; none means all.
+    pub(super) kinds: Vec<Kind>,
+    /// Where the watcher was before, as the client says it.
+    pub(super) after: Option<String>,
+}
+
+/// What a watcher is told.
+#[derive(Debug)]
+pub(super) enum Message<'a> {
+    /// It is at this place, and there is nothing to tell.
+    At(Place),
+    /// Something changed. The URI is that of the secret, for those who may know it.
+    Change(Place, &'a Told, Option<String>),
+    /// There may have been changes that nobody can tell any more: what the client remembers may be old.
+    Resync(Place),
+}
+
+/// Writes a message as it is sent.
+pub(super) type Write = fn(&Message<'_>, &mut Vec<u8>);
+
+struct Watcher {
+    worker: Rc<Worker>,
+    request: Request,
+    /// The proof that came with the request.
+    sender: Sender,
+    facts: RefCell<Facts>,
+    wish: Wish,
+    write: Write,
+    _seat: Seat,
+}
+
+/// One of the streams that a subject may have.
+struct Seat {
+    worker: Rc<Worker>,
+    subject: Vec<u8>,
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        events(&self.worker).leave(&self.subject);
+    }
+}
+
+fn events(worker: &Worker) -> &Events {
+    &worker.app.events
+}
+
+/// Begins to tell the caller of changes.
+///
+/// # Errors
+/// It may not watch, or has too many streams already.
+pub(super) fn watch(context: &Context<'_>, wish: Wish, write: Write) -> Result<Stream, Refusal> {
+    let (session, rights) = (context.session()?, context.rights()?);
+    if rights.is_denied(Operation::Read, PATH) {
+        return Err(Refusal::Denied);
+    }
+    let worker = context.worker.handle().ok_or_else(|| Refusal::internal("a thread without a handle serves"))?;
+    let subject = holder(session).group().to_vec();
+    if !events(&worker).admit(&subject) {
+        return Err(Refusal::explained(Problem::RATE_LIMITED, "one caller has at most 5 streams of events at a node"));
+    }
+    let seat = Seat { worker: Rc::clone(&worker), subject };
+    let (request, facts) = (context.request.without_body(), context.facts().clone());
+    let watcher = Watcher { worker, request, sender: context.permit.sender().proof(), facts, wish, write, _seat: seat };
+    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    drop(tokio::task::spawn_local(async move {
+        // Its own token, or this node, ends it: the client comes again, and learns what there is to learn.
+        drop(watcher.run(&sender).await.inspect_err(|refusal| tracing::debug!(?refusal, "a stream of events ended")));
+    }));
+    Ok(Box::pin(Pieces(receiver)))
+}
+
+impl Watcher {
+    async fn run(self, sender: &mpsc::Sender<Bytes>) -> Result<(), Refusal> {
+        let events = events(&self.worker);
+        let (mut bell, end) = (events.bell(), Instant::now() + LIFE);
+        let (mut at, mut known) = match self.wish.after.as_deref().map(Place::parse) {
+            None => (events.now(), true),
+            Some(Some(place)) => (place, true),
+            // No id of ours: whatever the client remembers, nobody can say how old it is.
+            Some(None) => (events.now(), false),
+        };
+        let mut beat = Instant::now();
+        loop {
+            if *bell.borrow_and_update() {
+                return Ok(());
+            }
+            let Some(session) = self.session()? else { return Ok(()) };
+            let looked = Instant::now();
+            let news = events.after(at, CHANGES_MAX);
+            let mut text = Vec::new();
+            if news.gap || !known {
+                (self.write)(&Message::Resync(news.upto), &mut text);
+                known = true;
+            }
+            self.tell(&session, &news.changes, &mut text)?;
+            at = news.upto;
+            if text.is_empty() && beat <= looked {
+                (self.write)(&Message::At(at), &mut text);
+            }
+            if !text.is_empty() {
+                beat = looked + BEAT;
+                match timeout(PATIENCE, sender.send(text.into())).await {
+                    Ok(Ok(())) => {}
+                    // It hung up, or is too slow.
+                    Ok(Err(_)) | Err(_) => return Ok(()),
+                }
+            }
+            if news.changes.len() == CHANGES_MAX {
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let until = end.min(beat).min(self.ends(&session, looked));
+            tokio::select! {
+                rung = bell.changed() => if rung.is_err() { return Ok(()) },
+                () = sleep_until(until) => if Instant::now() >= end { return Ok(()) },
+                () = sender.closed() => return Ok(()),
+            }
+            sleep_until(looked + REST).await;
+        }
+    }
+
+    /// The session, while it may watch.
+    fn session(&self) -> Result<Option<Arc<Session>>, Refusal> {
+        let session = self.request.token().map(|token| self.worker.session(token)).transpose()?.flatten();
+        let Some(session) = session else { return Ok(None) };
+        let is_open = self.worker.identity(&session)?.is_none_or(|identity| identity.open);
+        let is_denied = self.worker.rights(&session)?.is_denied(Operation::Read, PATH);
+        Ok(Some(session).filter(|_| is_open && !is_denied))
+    }
+
+    /// When the token ends.
+    fn ends(&self, session: &Session, now: Instant) -> Instant {
+        let left = session.token.expires.map(|end| end.0.saturating_sub(self.worker.app.barrier.judged_at().0));
+        left.and_then(|left| u64::try_from(left).ok())
+            .map_or(now + LIFE, |left| now + Duration::from_nanos(left).min(LIFE))
+    }
+
+    fn tell(&self, session: &Arc<Session>, changes: &[Arc<Heard>], text: &mut Vec<u8>) -> Result<(), Refusal> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let authorizer = Authorizer::new(&self.worker, session, &self.request, self.sender, &self.facts);
+        for change in changes {
+            let Some(told) = change.open() else { continue };
+            if (self.wish.kinds.is_empty() || self.wish.kinds.contains(&told.kind))
+                && let Some(uri) = self.see(authorizer, change, told)?
+            {
+                (self.write)(&Message::Change(change.place, told, uri), text);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the watcher is told of a change, and the URI if it may know that.
+    fn see(&self, authorizer: Authorizer<'_>, change: &Heard, told: &Told) -> Result<Option<Option<String>>, Refusal> {
+        let uri = match (told.kind, told.grant) {
+            (Kind::PolicyActivated, _) => return Ok(Some(None)),
+            (_, Some(id)) => {
+                let grant = self.worker.grant_by_id(id)?;
+                let Some(own) = grant.filter(|found| is_holder(authorizer.session(), &found.grant.holder)) else {
+                    return Ok(None);
+                };
+                Some(own.grant.uri.clone())
+            }
+            _ => {
+                let reference = told.reference.as_deref().unwrap_or_default();
+                let secret = SecretStore::changed_secret(authorizer, change, reference)?;
+                secret.map(|(mount, path)| references::uri(&format!("{}://", mount.scheme()), &mount.path, &path))
+            }
+        };
+        let is_wanted = match (&uri, &self.wish.uri) {
+            (Some(_), None) => true,
+            (Some(uri), Some(wanted)) if wanted.ends_with('/') => uri.starts_with(wanted.as_str()),
+            (Some(uri), Some(wanted)) => uri.split(['#', '?']).next() == Some(wanted),
+            (None, Some(_)) => false,
+            (None, None) => authorizer.rights()?.permit(Operation::Read, PATH),
+        };
+        Ok(is_wanted.then_some(uri))
+    }
+}
+
+/// What the task sends, as the body of the answer.
+struct Pieces(mpsc::Receiver<Bytes>);
+
+impl Body for Pieces {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, polling: &mut Polling<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        self.0.poll_recv(polling).map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
+    }
+}

@@ -1,0 +1,254 @@
+//! Grants over HTTP: `/v1/grants…`. Everybody makes, sees and revokes their own; who may administer them, those of others.
+
+mod input;
+
+mod output;
+
+use std::borrow::Cow;
+
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
+use keyward_core::pipeline::grants::issue::{Uses, Wanted};
+use keyward_core::pipeline::grants::{OpenedGrant, audit, end, issue, rows};
+use keyward_core::tables::engine::Stands;
+use keyward_model::event::{EventKind, EventOutcome, Ulid};
+use keyward_policy::grant::{Grant, Standing};
+use keyward_policy::{Ask, Operation};
+use keyward_wire::answer::Answer;
+use serde_json::json;
+
+use crate::api::input::{Members, Query, invalid, purpose};
+
+/// The path that policies name to let somebody see and revoke the grants of others. It needs `sudo`.
+const ADMINISTERED: &str = "sys/authz/grants";
+/// Grants on a page.
+const PAGE_MAX: usize = 1000;
+
+/// The face, as the enforcement point knows it.
+pub static FACE: Engine =
+    Engine { kind: "grants", stands: Stands::Fixed("grants/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
+
+const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "grants.list", at: "", act: Act::Now(|context, _| list(context)), ..READ },
+    Endpoint {
+        name: "grants.create",
+        at: "",
+        told: Told::new(EventKind::GrantIssued, "read", "grants"),
+        first_secret: Some(input::first_secret),
+        act: Act::Later(|context, _| Box::pin(create(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "grants.batch",
+        at: "batch",
+        told: Told::new(EventKind::GrantIssued, "read", "grants"),
+        first_secret: Some(input::first_secret),
+        act: Act::Later(|context, _| Box::pin(batch(context))),
+        ..WRITE
+    },
+    Endpoint { name: "grants.revoke", at: "revoke", act: Act::Later(|context, _| Box::pin(revoke(context))), ..WRITE },
+    Endpoint { name: "grants.read", at: "*", act: Act::Now(show), ..READ },
+    Endpoint {
+        name: "grants.delete",
+        at: "*",
+        verbs: &[Operation::Delete],
+        act: Act::Later(|context, id| Box::pin(delete(context, id))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "grants.renew",
+        at: "*/renew",
+        told: Told::new(EventKind::GrantIssued, "read", "grants"),
+        act: Act::Later(|context, id| Box::pin(renew(context, id))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint =
+    Endpoint { guard: Guard::Own, told: Told::new(EventKind::SysRead, "read", "grants"), ..Endpoint::READ };
+const WRITE: Endpoint =
+    Endpoint { guard: Guard::Own, told: Told::new(EventKind::GrantRevoked, "revoke", "grants"), ..Endpoint::WRITE };
+
+async fn create(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.session()?;
+    let body = Members::of(context.params.body(), &input::CREATE)?;
+    input::check_binding(context, body)?;
+    let (wanted, jti) = (input::wanted(context, body, body)?, input::jti(body)?);
+    issue_one(context, wanted, jti.as_deref(), None).await
+}
+
+/// Issues one grant, whose record is that of the request. `renews` is the row key of the grant that it replaces.
+async fn issue_one(
+    context: &Context<'_>,
+    wanted: Wanted,
+    jti: Option<&str>,
+    renews: Option<&[u8; 32]>,
+) -> Result<Answer, Refusal> {
+    let mut facts = context.facts().borrow().clone();
+    let judged = issue::judge(context, wanted, &mut facts);
+    context.note(|own| own.tell_as(facts));
+    let issued = issue::write(context, vec![judged?], jti, renews).await?;
+    let keys = context.keys()?;
+    let issued = issued.first().ok_or_else(|| Refusal::internal("a grant that was written is gone"))?;
+    Ok(Answer::bare(201, &output::issued(&keys, issued)))
+}
+
+/// Each item has a record of its own. If the whole batch is refused, the record of the request names no secret.
+async fn batch(context: &Context<'_>) -> Result<Answer, Refusal> {
+    context.session()?;
+    let body = Members::of(context.params.body(), &input::BATCH)?;
+    input::check_binding(context, body)?;
+    let (items, jti) = (input::items(context, body)?, input::jti(body)?);
+    let (mut judged, mut places, mut denied, mut missing) = (Vec::new(), Vec::new(), Vec::new(), false);
+    let purpose = purpose(body)?;
+    context.note(|facts| facts.details.get_or_insert_default().purpose_of_use = purpose.map(Cow::Owned));
+    let mut denial_records = Vec::new();
+    for (index, (wanted, required)) in items.into_iter().enumerate() {
+        let mut facts = context.facts().borrow().clone();
+        match issue::judge(context, wanted, &mut facts) {
+            Ok(one) => {
+                judged.push(one);
+                places.push(index);
+            }
+            Err(refusal) if refusal.is_about_an_item() => {
+                missing |= required;
+                denied.push(refusal.of_item(index));
+                denial_records.push(context.worker.record(&facts, EventOutcome::Deny, Some(refusal.parts().code)));
+            }
+            Err(refusal) => return Err(refusal),
+        }
+    }
+    // Awaited together, so that they share one flush.
+    for record in denial_records {
+        record.await?;
+    }
+    if missing || judged.is_empty() {
+        return Err(Refusal::Items(Problem::ACCESS_DENIED, denied));
+    }
+    let issued = issue::write(context, judged, jti.as_deref(), None).await?;
+    let keys = context.keys()?;
+    let batch_id = issued.first().and_then(|issued| issued.grant.batch.clone());
+    let grants: Vec<_> = places
+        .into_iter()
+        .zip(&issued)
+        .map(|(index, issued)| {
+            let mut shown = output::issued(&keys, issued);
+            shown["index"] = json!(index);
+            shown
+        })
+        .collect();
+    let denied: Vec<_> = denied.iter().map(|item| json!({ "index": item.index, "code": item.problem.code })).collect();
+    Ok(Answer::bare(201, &json!({ "batch_id": batch_id, "grants": grants, "denied": denied })))
+}
+
+fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let query = Query::read(&context.request.query, &["prefix", "after", "limit", "all"])?;
+    let limit = match query.get("limit") {
+        None => PAGE_MAX,
+        Some(text) => {
+            let number = text.parse::<usize>().ok().filter(|number| (1..=PAGE_MAX).contains(number));
+            number.ok_or_else(|| invalid("`limit` must be a number from 1 to 1000"))?
+        }
+    };
+    let after = match query.get("after") {
+        None => None,
+        Some(id) => Some(output::cursor(id).ok_or_else(|| invalid("`after` must be the `next` of the page before"))?),
+    };
+    let all = match query.get("all") {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(invalid("`all` must be true or false")),
+    };
+    if all && !administers(context)? {
+        return Err(Refusal::Denied);
+    }
+    let holder = rows::holder(context.session()?);
+    let holder = if all { None } else { Some(&holder) };
+    let (found, last) = context.worker.grants_of(holder, after.as_deref(), limit)?;
+    let next = last.map(|key| output::next(&key));
+    let now = context.worker.app.barrier.judged_at();
+    let prefix = query.get("prefix").unwrap_or_default();
+    let meant = found.iter().filter(|(_, grant)| grant.uri.starts_with(prefix));
+    let grants: Vec<_> = meant.map(|(_, grant)| output::shown(grant, now)).collect();
+    Ok(Answer::bare(200, &json!({ "grants": grants, "next": next })))
+}
+
+fn show(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    Query::read(&context.request.query, &[])?;
+    let found = named(context, id)?;
+    Ok(Answer::bare(200, &output::shown(&found.grant, context.worker.app.barrier.judged_at())))
+}
+
+async fn delete(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    Query::read(&context.request.query, &[])?;
+    let found = named(context, id)?;
+    end::revoke_rows(context, &[found.key]).await?;
+    Ok(Answer::no_content())
+}
+
+async fn revoke(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let own = rows::holder(context.session()?);
+    let body = Members::of(context.params.body(), &["selector", "reason"])?;
+    let administers = administers(context)?;
+    let (mut selector, all) = input::selector(context, body, administers)?;
+    if !administers {
+        if all || selector.holder.is_some_and(|holder| holder != own) {
+            return Err(Refusal::Denied);
+        }
+        selector.holder = Some(own);
+    }
+    let revoked = end::revoke(context, &selector).await?;
+    Ok(Answer::bare(200, &json!({ "revoked": revoked })))
+}
+
+/// A new grant for one that can be renewed: decided in full, within the bounds of the old one.
+async fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
+    Members::of(context.params.body(), &[])?;
+    let found = named(context, id)?;
+    let grant: &Grant = &found.grant;
+    let now = context.worker.app.barrier.judged_at();
+    if !rows::is_holder(context.session()?, &grant.holder) || !context.permit.sender().fits(grant) {
+        return Err(Refusal::Problem(Problem::GRANT_SUBJECT_MISMATCH));
+    }
+    if !grant.renewable || grant.standing(now) == Standing::Revoked {
+        return Err(Refusal::Problem(Problem::GRANT_NOT_RENEWABLE));
+    }
+    let wanted = Wanted {
+        uri: input::uri(&grant.uri)?,
+        action: input::action(&grant.action)?,
+        purpose: grant.purpose.clone(),
+        ttl_s: u32::try_from(grant.ttl_s()).ok(),
+        uses: grant.max_uses.map_or(Uses::Any, Uses::Count),
+        workflow_run: grant.workflow_run.clone(),
+        workflow_node: grant.workflow_node.clone(),
+        batch: None,
+    };
+    issue_one(context, wanted, None, Some(&found.key)).await
+}
+
+/// The grant with this id, for its holder and for who administers them. To all others it does not exist.
+/// The record of the request names it.
+fn named(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>, Refusal> {
+    let session = context.session()?;
+    let id = id.strip_prefix("gr_").and_then(Ulid::parse);
+    let found = id.map(|id| context.worker.grant_by_id(id)).transpose()?.flatten();
+    let found = match found {
+        Some(found) if rows::is_holder(session, &found.grant.holder) || administers(context)? => found,
+        _ => return Err(Refusal::Problem(Problem::GRANT_NOT_FOUND)),
+    };
+    let keys = context.keys()?;
+    context.note(|facts| audit::name_grant(facts, &keys, &found.grant));
+    Ok(found)
+}
+
+/// Whether the caller may see and revoke the grants of others.
+fn administers(context: &Context<'_>) -> Result<bool, Refusal> {
+    let rights = context.rights()?;
+    let ask = Ask { operation: Operation::Update, path: ADMINISTERED, parameters: None, wrap_ttl: None };
+    let verdict = rights.decide(&ask);
+    Ok(verdict.allowed && verdict.sudo)
+}
+
+#[cfg(test)]
+mod tests;

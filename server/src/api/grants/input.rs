@@ -1,0 +1,175 @@
+//! What a request for grants may say.
+
+use keyward_cedar::Action;
+use keyward_core::authorization::decision;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::grants::end::Selector;
+use keyward_core::pipeline::grants::issue::{Uses, Wanted};
+use keyward_core::pipeline::grants::rows;
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::Form;
+use keyward_node::config::{GRANT_TTL_S_MAX, GRANT_USES_MAX};
+use keyward_wire::fields::Params;
+use keyward_wire::gotext::is_printable;
+use keyward_wire::json::{Kind, Raw};
+
+use crate::api::input::{Members, invalid, purpose};
+use crate::api::policies::somebody;
+
+/// Members of a request for one grant.
+pub(super) const CREATE: [&str; 10] =
+    ["uri", "action", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
+/// Members of a request for several.
+pub(super) const BATCH: [&str; 9] =
+    ["items", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
+/// Grants that one request makes at most.
+const ITEMS_MAX: usize = 100;
+/// The longest id of a caller's, in bytes.
+const WORD_BYTES_MAX: usize = 128;
+
+/// A canonical URI of a secret. It is refused if it is written in another way, not cleaned.
+pub(super) fn uri(text: &str) -> Result<SecretUri, Refusal> {
+    Ok(SecretUri::parse(text, Form::Secret)?)
+}
+
+/// The secret of a request for one grant, or of the first item of a batch.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
+    let body = params.body()?.raw();
+    let item = body.get("items").map_or(Some(body), |items| items.elements().next())?;
+    Some((uri(&item.get("uri")?.string()?).ok()?, Action::Read))
+}
+
+/// What a grant can be for.
+pub(super) fn action(name: &str) -> Result<Action, Refusal> {
+    match Action::named(name) {
+        Some(Action::Read) => Ok(Action::Read),
+        _ => Err(invalid("`action` must be \"read\"")),
+    }
+}
+
+/// What is wanted: `item` says of what, `body` within which bounds.
+pub(super) fn wanted(context: &Context<'_>, item: Members<'_>, body: Members<'_>) -> Result<Wanted, Refusal> {
+    let text = item.text("uri", "`uri` must be the URI of a secret")?;
+    let text =
+        text.ok_or_else(|| invalid("`uri` must be given: the URI of a secret, like keyward+kv2://secret/prod/app/db"))?;
+    let named = item.text("action", "`action` must be \"read\"")?;
+    let audience = body.text("aud", "`aud` must be a text")?;
+    if audience.is_some_and(|audience| audience != context.worker.app.config.enforcement.secrets_audience) {
+        return Err(invalid(
+            "`aud` must be the audience of this server: `enforcement.secrets_audience` in its configuration",
+        ));
+    }
+    Ok(Wanted {
+        uri: uri(&text)?,
+        action: named.map_or(Ok(Action::Read), |name| action(&name))?,
+        purpose: purpose(body)?,
+        ttl_s: body
+            .get("ttl_seconds")
+            .map(|raw| {
+                number(raw, GRANT_TTL_S_MAX).ok_or_else(|| invalid("`ttl_seconds` must be a number from 1 to 3600"))
+            })
+            .transpose()?,
+        uses: match body.get("max_uses") {
+            None => Uses::Unsaid,
+            Some(raw) if raw.kind() == Kind::Null => Uses::Any,
+            Some(raw) => number(raw, GRANT_USES_MAX).map(Uses::Count).ok_or_else(|| {
+                invalid("`max_uses` must be a number from 1 to 10000, or null for any number of uses")
+            })?,
+        },
+        workflow_run: word(body, "workflow_run_id", "`workflow_run_id` must be 1 to 128 visible ASCII characters")?,
+        workflow_node: word(body, "node_id", "`node_id` must be 1 to 128 visible ASCII characters")?,
+        batch: None,
+    })
+}
+
+/// The items of a batch, each with whether all is refused without it.
+pub(super) fn items(context: &Context<'_>, body: Members<'_>) -> Result<Vec<(Wanted, bool)>, Refusal> {
+    const WHY: &str = "`items` must be a list of 1 to 100 objects with a `uri`";
+    let items = body.get("items").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
+    let items: Vec<_> = items.elements().take(ITEMS_MAX + 1).collect();
+    if !(1..=ITEMS_MAX).contains(&items.len()) || items.iter().any(|item| item.kind() != Kind::Object) {
+        return Err(invalid(WHY));
+    }
+    let batch = Some(decision::id(context.request.id, context.request.received).replacen("ev_", "gb_", 1));
+    let read = |item| {
+        let item = Members::within(item, &["uri", "action", "required"])?;
+        let required = match item.get("required").map(|raw| raw.text()) {
+            None | Some("false") => false,
+            Some("true") => true,
+            Some(_) => return Err(invalid("`required` must be true or false")),
+        };
+        Ok((Wanted { batch: batch.clone(), ..wanted(context, item, body)? }, required))
+    };
+    items.into_iter().map(read).collect()
+}
+
+/// The caller's id of the request, which makes grants once.
+pub(super) fn jti(body: Members<'_>) -> Result<Option<String>, Refusal> {
+    word(body, "jti", "`jti` must be 1 to 128 visible ASCII characters")
+}
+
+/// A grant is bound to the key or the certificate that this request proves, and to no other.
+pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<(), Refusal> {
+    let Some(raw) = body.get("cnf") else { return Ok(()) };
+    let [jkt, x5t] = ["jkt", "x5t#S256"].map(|name| raw.get(name).and_then(Raw::string));
+    let (asked, sender) = ((jkt.as_deref(), x5t.as_deref()), context.permit.sender());
+    if asked != (None, None) && asked == (sender.jkt(), sender.x5t()) {
+        Ok(())
+    } else {
+        Err(Refusal::Problem(Problem::BINDING_MISMATCH))
+    }
+}
+
+/// Which grants are to be revoked, and whether those of everybody are meant. `administers` says whether the caller may revoke
+/// those of others.
+pub(super) fn selector(
+    context: &Context<'_>,
+    body: Members<'_>,
+    administers: bool,
+) -> Result<(Selector, bool), Refusal> {
+    const KNOWN: [&str; 6] =
+        ["subject", "resource_prefix", "cnf_jkt", "workflow_run_id", "policy_version_before", "tenant_all"];
+    const WHY: &str = "`selector` must be an object that says which grants are meant";
+    let why = "`reason` must be a text of 1 to 500 characters on one line";
+    let fits = |reason: &str| (1..=500).contains(&reason.chars().count()) && reason.chars().all(is_printable);
+    if body.text("reason", why)?.is_some_and(|reason| !fits(&reason)) {
+        return Err(invalid(why));
+    }
+    let object = body.get("selector").filter(|raw| raw.kind() == Kind::Object).ok_or_else(|| invalid(WHY))?;
+    let members = Members::within(object, &KNOWN)?;
+    let text = |name| members.text(name, WHY).map(|text| text.map(std::borrow::Cow::into_owned));
+    let all = match members.get("tenant_all").map(|raw| raw.text()) {
+        None => false,
+        Some("true") => true,
+        Some(_) => return Err(invalid("`tenant_all` must be true, where it is given")),
+    };
+    let version = text("policy_version_before")?.map(|text| {
+        let number = text.strip_prefix("pv_").and_then(|text| text.parse().ok());
+        number.ok_or_else(|| invalid("`policy_version_before` must be a version of the rules, like \"pv_42\""))
+    });
+    let holder = text("subject")?.map(|subject| match somebody::named(context, &subject) {
+        Ok(session) => Ok(rows::holder(&session)),
+        // Only an administrator learns whether an entity, a user or an auth mount exists.
+        Err(refusal) if !administers && refusal.is_about_an_item() => Err(Refusal::Denied),
+        Err(refusal) => Err(refusal),
+    });
+    let selector = Selector {
+        holder: holder.transpose()?,
+        prefix: text("resource_prefix")?,
+        jkt: text("cnf_jkt")?,
+        workflow_run: text("workflow_run_id")?,
+        policy_version_before: version.transpose()?,
+    };
+    if selector == Selector::default() && !all { Err(invalid(WHY)) } else { Ok((selector, all)) }
+}
+
+fn word(body: Members<'_>, name: &str, why: &'static str) -> Result<Option<String>, Refusal> {
+    let Some(text) = body.text(name, why)? else { return Ok(None) };
+    let fits = (1..=WORD_BYTES_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
+    if fits { Ok(Some(text.into_owned())) } else { Err(invalid(why)) }
+}
+
+fn number(raw: Raw<'_>, max: u32) -> Option<u32> {
+    (raw.kind() == Kind::Number).then(|| raw.text().parse().ok()).flatten().filter(|number| (1..=max).contains(number))
+}

@@ -1,0 +1,220 @@
+//! What a request of the native face may bring: a strict JSON body, or a query with each name once.
+
+use std::borrow::Cow;
+
+use keyward_model::SecretBytes;
+use keyward_wire::json::{Kind, Object, Raw};
+use percent_encoding::percent_decode_str;
+
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+
+/// The greatest number of a version.
+const VERSION_MAX: u64 = 4_294_967_295;
+
+/// `INVALID_FIELD` with a text that names the field.
+pub(super) fn invalid(text: &'static str) -> Refusal {
+    Refusal::explained(Problem::INVALID_FIELD, text)
+}
+
+/// The members of an object, of which only those in `known` may be there.
+#[derive(Clone, Copy)]
+pub(super) struct Members<'a>(Raw<'a>);
+
+impl<'a> Members<'a> {
+    /// Those of a body.
+    ///
+    /// # Errors
+    /// A member that is not known; a mount beside a URI, which names one.
+    pub(super) fn of(body: Option<&'a Object<'a>>, known: &[&str]) -> Result<Self, Refusal> {
+        if body.is_some_and(|body| body.get("uri").is_some() && body.get("mount").is_some()) {
+            return Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE));
+        }
+        Self::within(body.map_or(Raw::NULL, Object::raw), known)
+    }
+
+    /// Those of an object within a body.
+    ///
+    /// # Errors
+    /// A member that is not known.
+    pub(super) fn within(object: Raw<'a>, known: &[&str]) -> Result<Self, Refusal> {
+        let unknown = object.members().any(|(name, _)| !known.contains(&name.as_ref()));
+        if unknown { Err(Refusal::Problem(Problem::UNKNOWN_FIELD)) } else { Ok(Self(object)) }
+    }
+
+    /// A member as it came.
+    pub(super) fn get(self, name: &str) -> Option<Raw<'a>> {
+        self.0.get(name)
+    }
+
+    /// A string; `None` if it is not there.
+    ///
+    /// # Errors
+    /// It is something else: `why`.
+    pub(super) fn text(self, name: &str, why: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
+        self.get(name).map(|raw| raw.string().ok_or_else(|| invalid(why))).transpose()
+    }
+
+    /// The number of a version: 1 or more.
+    ///
+    /// # Errors
+    /// It is something else or missing: `why`.
+    pub(super) fn version(self, name: &str, why: &'static str) -> Result<u64, Refusal> {
+        self.get(name).and_then(number).filter(|number| (1..=VERSION_MAX).contains(number)).ok_or_else(|| invalid(why))
+    }
+
+    /// A number, or `None` for null. The member must be there.
+    ///
+    /// # Errors
+    /// It is something else or missing: `why`.
+    pub(super) fn number_or_null(self, name: &str, why: &'static str) -> Result<Option<u64>, Refusal> {
+        match self.get(name) {
+            Some(raw) if raw.kind() == Kind::Null => Ok(None),
+            Some(raw) => number(raw).map(Some).ok_or_else(|| invalid(why)),
+            None => Err(invalid(why)),
+        }
+    }
+}
+
+/// A whole number as JSON writes it: digits only.
+fn number(raw: Raw<'_>) -> Option<u64> {
+    (raw.kind() == Kind::Number).then(|| raw.text().parse().ok()).flatten()
+}
+
+/// The number of a version as text: digits only, no leading zero.
+///
+/// # Errors
+/// `INVALID_VERSION`.
+pub(super) fn version(text: &str) -> Result<u64, Refusal> {
+    let digits = !text.is_empty() && !text.starts_with('0') && text.bytes().all(|b| b.is_ascii_digit());
+    let number = digits.then(|| text.parse::<u64>().ok()).flatten().filter(|number| *number <= VERSION_MAX);
+    number.ok_or(Refusal::Problem(Problem::INVALID_VERSION))
+}
+
+/// An alias by its name.
+///
+/// # Errors
+/// `INVALID_ALIAS`.
+pub(super) fn alias(name: &str) -> Result<String, Refusal> {
+    if keyward_kv::is_alias(name) { Ok(name.to_owned()) } else { Err(Refusal::Problem(Problem::INVALID_ALIAS)) }
+}
+
+/// What a request says that it is for: 2 to 64 of `a-z 0-9 -`, beginning with a letter.
+///
+/// # Errors
+/// It is something else.
+pub(super) fn purpose(body: Members<'_>) -> Result<Option<String>, Refusal> {
+    const WHY: &str = "`purpose` must be 2 to 64 of a-z, 0-9 and -, and begin with a letter";
+    let Some(text) = body.text("purpose", WHY)? else { return Ok(None) };
+    let fits = (2..=64).contains(&text.len())
+        && text.starts_with(|first: char| first.is_ascii_lowercase())
+        && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    if fits { Ok(Some(text.into_owned())) } else { Err(invalid(WHY)) }
+}
+
+/// The parameters of a query.
+pub(super) struct Query(Vec<(String, String)>);
+
+impl Query {
+    /// Reads a query as sent. Each name and value is decoded once; `+` is a plus.
+    ///
+    /// # Errors
+    /// A name that is not `known`, stands twice or has no `=`; a bad escape; a mount beside a URI, which names one.
+    pub(super) fn read(sent: &str, known: &[&str]) -> Result<Self, Refusal> {
+        let mut pairs: Vec<(String, String)> = Vec::new();
+        for pair in sent.split('&').filter(|_| !sent.is_empty()) {
+            let (name, value) = pair.split_once('=').ok_or(Refusal::Problem(Problem::AMBIGUOUS_QUERY))?;
+            let (name, value) = (decoded(name)?, decoded(value)?);
+            if pairs.iter().any(|(known, _)| *known == name) {
+                return Err(Refusal::Problem(Problem::AMBIGUOUS_QUERY));
+            }
+            if !known.contains(&name.as_str()) && name != "mount" {
+                return Err(Refusal::Problem(Problem::UNKNOWN_FIELD));
+            }
+            pairs.push((name, value));
+        }
+        let query = Self(pairs);
+        match query.get("mount") {
+            Some(_) if query.get("prefix").or_else(|| query.get("uri")).is_some() => {
+                Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE))
+            }
+            Some(_) if !known.contains(&"mount") => Err(Refusal::Problem(Problem::UNKNOWN_FIELD)),
+            _ => Ok(query),
+        }
+    }
+
+    /// The value of a parameter.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+}
+
+fn decoded(sent: &str) -> Result<String, Refusal> {
+    let mut rest = sent;
+    while let Some((_, after)) = rest.split_once('%') {
+        let digits = after.get(..2).is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
+        if !digits {
+            return Err(Refusal::Problem(Problem::ILLEGAL_ENCODING));
+        }
+        rest = after.get(2..).unwrap_or_default();
+    }
+    let text = percent_decode_str(sent).decode_utf8().map_err(|_| Refusal::Problem(Problem::ILLEGAL_ENCODING))?;
+    Ok(text.into_owned())
+}
+
+/// The value of a version as the native API takes it: a text stands for an object with the key `value`.
+pub(super) fn whole_value(value: Raw<'_>) -> SecretBytes {
+    let text = value.text().as_bytes();
+    SecretBytes::new(if value.kind() == Kind::Object { text.to_vec() } else { [b"{\"value\":", text, b"}"].concat() })
+}
+
+/// The number of a version as Vault's routes have it.
+pub(super) fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_name_each_parameter_once() {
+        let known = ["a", "b"];
+        let query = Query::read("a=x%20y&b=1+1", &known).unwrap();
+        assert_eq!((query.get("a"), query.get("b"), query.get("c")), (Some("x y"), Some("1+1"), None));
+        assert!(Query::read("", &known).is_ok());
+        for (sent, problem) in [
+            ("a", Problem::AMBIGUOUS_QUERY),
+            ("a=1&a=1", Problem::AMBIGUOUS_QUERY),
+            ("a=1&", Problem::AMBIGUOUS_QUERY),
+            ("c=1", Problem::UNKNOWN_FIELD),
+            ("a=1&mount=m", Problem::UNKNOWN_FIELD),
+            ("a=%2", Problem::ILLEGAL_ENCODING),
+            ("a=%ff", Problem::ILLEGAL_ENCODING),
+        ] {
+            assert_eq!(Query::read(sent, &known).err(), Some(Refusal::Problem(problem)), "{sent}");
+        }
+    }
+
+    #[test]
+    fn a_uri_is_decoded_once_and_names_the_mount() {
+        let read = |sent| Query::read(sent, &["prefix", "uri"]);
+        let query = read("uri=keyward%2Bkv2://secret/a%2520b").unwrap();
+        assert_eq!(query.get("uri"), Some("keyward+kv2://secret/a%20b"));
+        for (sent, problem) in [
+            ("uri=a&uri=a", Problem::AMBIGUOUS_QUERY),
+            ("uri=a&mount=secret", Problem::DOUBLE_MOUNT_SOURCE),
+            ("mount=secret&prefix=a", Problem::DOUBLE_MOUNT_SOURCE),
+        ] {
+            assert_eq!(read(sent).err(), Some(Refusal::Problem(problem)), "{sent}");
+        }
+    }
+
+    #[test]
+    fn versions_are_plain_numbers() {
+        assert_eq!(version("4294967295"), Ok(4_294_967_295));
+        for text in ["", "0", "01", "+1", "-1", "1e1", "4294967296", "99999999999999999999999"] {
+            assert_eq!(version(text), Err(Refusal::Problem(Problem::INVALID_VERSION)), "{text}");
+        }
+    }
+}

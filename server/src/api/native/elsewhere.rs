@@ -1,0 +1,47 @@
+//! Reads of values from external stores.
+
+use keyward_providers::Fault;
+use keyward_providers::kv::Value;
+use keyward_wire::answer::Answer;
+
+use super::call::Understood;
+use super::read;
+use super::reading::Reading;
+use keyward_core::authorization::secret::Read;
+use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
+use keyward_secrets::store::SecretStore;
+
+/// Answers a permitted read.
+///
+/// # Errors
+/// There is no such secret, version or key; the store does not give it.
+pub(super) async fn value(context: &Context<'_>, call: &Understood, reading: &Reading) -> Result<Answer, Refusal> {
+    let held = call.held.take();
+    let value = match held {
+        Some(value) => value,
+        None => fetch(context).await?,
+    };
+    let shown =
+        std::str::from_utf8(value.data.expose()).ok().filter(|text| reading.key.is_some() || text.starts_with('{'));
+    let shown = shown.ok_or_else(|| Fault::Protocol("its value is no JSON object".into()))?;
+    let version = value.version.as_ref();
+    let version = version
+        .map(|version| format!(",\"version\":{},\"created\":\"{}\"", version.number, read::moment(version.created)));
+    let mut out = Vec::with_capacity(shown.len() + 384);
+    out.push(b'{');
+    Ok(read::answer(context, call, reading, out, version.as_deref().unwrap_or_default(), shown))
+}
+
+/// Fetches the value before a use of a grant is taken, so that none is spent on a failure. The call holds it until then.
+///
+/// # Errors
+/// As [`value`].
+pub(super) async fn look(context: &Context<'_>, call: &Understood) -> Result<(), Refusal> {
+    call.held.replace(Some(fetch(context).await?));
+    Ok(())
+}
+
+async fn fetch(context: &Context<'_>) -> Result<Value, Refusal> {
+    SecretStore::read(&context.authorization::<Read>()?).await
+}

@@ -1,0 +1,253 @@
+//! What this face tells: values, what is known about a secret, lists.
+
+use keyward_kv::{Attribution, Client, SecretRecord, Status, Version};
+use keyward_model::event::Ulid;
+use keyward_model::{SecretBytes, Timestamp};
+use keyward_policy::grant::Grant;
+use keyward_wire::answer::{Answer, Form};
+use keyward_wire::json::write_string;
+use serde_json::{Map, Value, json};
+
+use keyward_core::authorization::secret::List;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::pipeline::context::Context;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use crate::api::native::call::Understood;
+use crate::api::native::reading::Reading;
+use crate::api::native::route::View;
+use keyward_secrets::store::FoundVersion;
+use keyward_secrets::store::SecretStore;
+use keyward_secrets::store::VersionValue;
+
+/// The value of a version, or of one of its keys.
+///
+/// # Errors
+/// No such secret, version or key; the version is deleted, disabled or destroyed.
+pub(super) fn value(context: &Context<'_>, call: &Understood, reading: &Reading) -> Result<Answer, Refusal> {
+    let (record, version, stored) = resolve(context, reading)?;
+    let stored = std::str::from_utf8(stored.expose()).map_err(|_| Refusal::internal("a value is not UTF-8"))?;
+    let (number, status, created) = (version.number, version.status.name(), moment(version.created));
+    let told = format!(",\"version\":{number},\"status\":\"{status}\",\"created\":\"{created}\"");
+    let mut out = Vec::with_capacity(stored.len() + 384);
+    out.extend_from_slice(b"{\"secretId\":\"");
+    record.id.write_uuid(&mut out);
+    out.extend_from_slice(b"\",");
+    Ok(answer(context, call, reading, out, &told, stored))
+}
+
+/// The answer to a read. `shown` is the JSON text of the value or of its one key; `out` has the first members, `version` those
+/// about the version.
+pub(super) fn answer(
+    context: &Context<'_>,
+    call: &Understood,
+    reading: &Reading,
+    mut out: Vec<u8>,
+    version: &str,
+    shown: &str,
+) -> Answer {
+    out.extend_from_slice(b"\"uri\":");
+    match &reading.uri {
+        Some(uri) => write_string(&mut out, uri),
+        None => write_string(&mut out, &call.place.uri(&call.place.path).unwrap_or_default()),
+    }
+    out.extend_from_slice(version.as_bytes());
+    if reading.uri.is_some() {
+        decided(&mut out, context, reading.wanted(&call.place).alias);
+    }
+    match (&reading.key, &reading.uri) {
+        (None, _) => member(&mut out, "data", shown),
+        (Some(_), None) => member(&mut out, "value", shown),
+        (Some(key), Some(_)) => {
+            out.extend_from_slice(b",\"data\":{");
+            write_string(&mut out, key);
+            out.push(b':');
+            out.extend_from_slice(shown.as_bytes());
+            out.push(b'}');
+        }
+    }
+    if let Some(grant) = context.grant() {
+        member(&mut out, "grant", &told(grant).to_string());
+    }
+    out.extend_from_slice(b"}\n");
+    Answer::new(200, Form::Bare(out))
+}
+
+/// What is told of the decision where a URI names the secret.
+fn decided(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>) {
+    out.extend_from_slice(b",\"alias\":");
+    match alias {
+        Some(alias) => write_string(out, alias),
+        None => out.extend_from_slice(b"null"),
+    }
+    let request = context.request;
+    let random = request.id.0.first_chunk().copied().unwrap_or_default();
+    out.extend_from_slice(b",\"decision_id\":\"ev_");
+    out.extend_from_slice(&Ulid::from_parts(request.received, random).text());
+    out.push(b'"');
+}
+
+/// Adds a member to an object whose last one stands.
+fn member(out: &mut Vec<u8>, name: &str, json: &str) {
+    out.extend_from_slice(format!(",\"{name}\":").as_bytes());
+    out.extend_from_slice(json.as_bytes());
+}
+
+/// What the holder of a grant is told after a use.
+fn told(grant: &Grant) -> Value {
+    json!({
+        "grant_id": grant.name(),
+        "max_uses": grant.max_uses,
+        "uses_remaining": grant.uses_left(),
+        "expires_at": moment(grant.expires),
+    })
+}
+
+/// Whether there is a value that may be read: before a use of a grant is taken for it.
+///
+/// # Errors
+/// As [`value`].
+pub(super) fn look(context: &Context<'_>, reading: &Reading) -> Result<(), Refusal> {
+    resolve(context, reading).map(drop)
+}
+
+/// A secret, its versions or its aliases, without any value.
+///
+/// # Errors
+/// No such secret.
+pub(super) fn show(context: &Context<'_>, call: &Understood, view: View) -> Result<Answer, Refusal> {
+    let record = SecretStore::record(&context.authorization::<ReadMetadata>()?)?;
+    let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
+    let now = context.worker.app.barrier.judged_at();
+    let id = record.id.to_uuid();
+    let body = match view {
+        View::Secret => json!({
+            "secretId": id,
+            "uri": call.place.uri(&call.place.path),
+            "ownerTeam": owner_team(&record),
+            "rotationStrategy": record.custom_metadata.get("rotation_strategy"),
+            "classification": record.attributes.classification,
+            "egressOnly": record.attributes.egress_only,
+            "customMetadata": record.custom_metadata,
+            "created": moment(record.created),
+            "updated": moment(record.updated),
+            "updatedBy": record.last_updated_by.as_deref().map(attribution),
+            "currentVersion": record.aliases.current.map(|pointer| pointer.version),
+            "newestVersion": record.newest,
+        }),
+        View::Versions => {
+            let versions: Vec<Value> = record.versions.iter().map(|version| described(version, now)).collect();
+            json!({ "secretId": id, "versions": versions })
+        }
+        View::Aliases => {
+            let aliases: Map<String, Value> = record
+                .aliases
+                .iter()
+                .map(|(name, at)| (name.to_owned(), json!({ "version": at.version, "revision": at.revision })))
+                .collect();
+            json!({ "secretId": id, "aliases": aliases })
+        }
+    };
+    Ok(Answer::bare(200, &body))
+}
+
+/// Whose a secret is. Where rules know nobody, the label in the custom metadata says it, as it does in older records.
+pub(super) fn owner_team(record: &SecretRecord) -> Option<&String> {
+    record.attributes.owner_team.as_ref().or_else(|| record.custom_metadata.get("owner_team"))
+}
+
+/// The secrets and folders in a folder, by name. What has no URI is left out; ids are shown to those who may read the
+/// metadata.
+///
+/// # Errors
+/// A row cannot be read.
+pub(super) async fn list(
+    context: &Context<'_>,
+    call: &Understood,
+    after: &str,
+    limit: usize,
+) -> Result<Answer, Refusal> {
+    let listing = context.authorization::<List>()?;
+    let mut names = SecretStore::list(&listing).await?;
+    names.retain(|name| name.as_str() > after);
+    let limit = listing.pagination_limit().map_or(limit, |cap| cap.min(limit));
+    let next = names.get(limit.saturating_sub(1)).filter(|_| names.len() > limit).cloned();
+    names.truncate(limit);
+    let (mut secrets, mut prefixes) = (Vec::new(), Vec::new());
+    for name in names {
+        let path = format!("{}{name}", listing.path());
+        let Some(uri) = call.place.uri(&path) else { continue };
+        if path.ends_with('/') {
+            prefixes.push(uri);
+            continue;
+        }
+        let record = if call.is_elsewhere() { None } else { SecretStore::listed_record(&listing, &name).await? };
+        secrets.push(match record {
+            Some(record) => json!({ "uri": uri, "secretId": record.id.to_uuid() }),
+            None => json!({ "uri": uri }),
+        });
+    }
+    Ok(Answer::bare(200, &json!({ "secrets": secrets, "prefixes": prefixes, "next": next })))
+}
+
+/// A moment on this face: UTC with milliseconds.
+pub(super) fn moment(at: Timestamp) -> String {
+    let millis = at.0.rem_euclid(1_000_000_000) / 1_000_000;
+    let second = Timestamp(at.seconds().saturating_mul(1_000_000_000)).rfc3339();
+    format!("{}.{millis:03}Z", second.trim_end_matches('Z'))
+}
+
+/// The version that a call reads, with its value. A pinned read never falls back to another version.
+fn resolve(context: &Context<'_>, reading: &Reading) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
+    let FoundVersion { record, version, value } = SecretStore::read_version(&context.authorization::<Read>()?)?;
+    let now = context.worker.app.barrier.judged_at();
+    context.note(|facts| facts.version_status = Some(version.status_at(now).name()));
+    let may_be_pending = match &reading.pick {
+        VersionSelector::Current => false,
+        VersionSelector::Number(_) => true,
+        VersionSelector::Alias(name) => !matches!(name.as_str(), "current" | "previous"),
+    };
+    Err(Refusal::Problem(match value {
+        VersionValue::Live(value) if may_be_pending || version.status != Status::Pending => {
+            return Ok((record, version, value));
+        }
+        VersionValue::Live(_) => Problem::SECRET_VERSION_NOT_FOUND,
+        VersionValue::Deleted => Problem::SECRET_VERSION_DELETED,
+        VersionValue::Destroyed => Problem::SECRET_VERSION_DESTROYED,
+    }))
+}
+
+fn described(version: &Version, now: Timestamp) -> Value {
+    let mut out = json!({
+        "version": version.number,
+        "status": version.status_at(now).name(),
+        "created": moment(version.created),
+    });
+    let mut add = |name: &str, at: Option<Timestamp>| {
+        if let Some(at) = at {
+            out[name] = json!(moment(at));
+        }
+    };
+    add(if version.is_deleted(now) { "deletedAt" } else { "deleteAfter" }, version.deletion.time());
+    add("disableAfter", version.disable_after);
+    add("disabledAt", version.disabled_at);
+    for (name, by) in
+        [("createdBy", &version.created_by), ("deletedBy", &version.deleted_by), ("destroyedBy", &version.destroyed_by)]
+    {
+        if let Some(by) = by {
+            out[name] = attribution(by);
+        }
+    }
+    out
+}
+
+/// Who did something, and what.
+fn attribution(by: &Attribution) -> Value {
+    let mut out = json!({ "actor": by.actor, "clientId": by.client.id(), "operation": by.deed.name() });
+    if let Client::Entity(id) = by.client {
+        out["entityId"] = json!(id.to_uuid());
+    }
+    out
+}

@@ -1,0 +1,110 @@
+//! Which value a request reads, and what for.
+
+use std::borrow::Cow;
+use std::fmt::Write as _;
+
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::request::question::Wanted;
+use keyward_model::secret_uri::{self, Form, SecretUri, Selector};
+
+use crate::api::input;
+use crate::api::input::{Members, invalid};
+use crate::api::native::call::Place;
+use crate::api::native::route::Named;
+
+/// What is read of a secret.
+#[derive(Debug)]
+pub(super) struct Reading {
+    /// The version.
+    pub(super) pick: VersionSelector,
+    /// One entry of the value; `None` for all.
+    pub(super) key: Option<String>,
+    /// What for.
+    pub(super) purpose: Option<String>,
+    /// The canonical URI of all that, where the request gave it.
+    pub(super) uri: Option<String>,
+}
+
+impl Reading {
+    /// Reads the members of a body that has a `uri`, which names everything.
+    ///
+    /// # Errors
+    /// A member says again what the URI says; the URI is not canonical.
+    pub(super) fn by_uri(uri: &str, body: Members<'_>) -> Result<(Self, Named), Refusal> {
+        if body.get("version").or_else(|| body.get("alias")).is_some() {
+            return Err(Refusal::explained(
+                Problem::VERSION_ALIAS_CONFLICT,
+                "the `uri` names the version: end it with `?version=` or `?alias=`",
+            ));
+        }
+        if body.get("key").is_some() {
+            return Err(invalid("the `uri` names the key: write `#` and the key before the version"));
+        }
+        if ["environment", "path", "secretId"].iter().any(|name| body.get(name).is_some()) {
+            return Err(invalid("give one of `uri`, `secretId`, or `environment` and `path`"));
+        }
+        let uri = SecretUri::parse(uri, Form::Secret)?;
+        let pick = match uri.selector() {
+            None => VersionSelector::Current,
+            Some(Selector::Version(number)) => VersionSelector::Number(u64::from(*number)),
+            Some(Selector::Alias(name)) => VersionSelector::Alias(name.clone()),
+        };
+        let key = uri.key().map(|key| secret_uri::unescape(key).unwrap_or_default());
+        Ok((Self { pick, key, purpose: input::purpose(body)?, uri: Some(uri.to_string()) }, Named::Uri(uri)))
+    }
+
+    /// What rules look at, and what a grant must be for.
+    pub(super) fn wanted(&self, place: &Place) -> Wanted<'_> {
+        let (version, alias) = match &self.pick {
+            VersionSelector::Current => (None, Some("current")),
+            VersionSelector::Number(number) => (Some(*number), None),
+            VersionSelector::Alias(name) => (None, Some(name.as_str())),
+        };
+        let uri = self.uri.as_deref().map_or_else(|| Cow::Owned(self.spelled(place)), Cow::Borrowed);
+        Wanted { uri, purpose: self.purpose.as_deref(), key: self.key.as_deref(), version, alias }
+    }
+
+    /// The canonical URI of what is read at `place`.
+    fn spelled(&self, place: &Place) -> String {
+        let mut uri = place.uri(&place.path).unwrap_or_default();
+        if let Some(key) = &self.key {
+            uri.push('#');
+            secret_uri::escape(key, &mut uri);
+        }
+        // To write to a text does not fail.
+        let _ = match &self.pick {
+            VersionSelector::Number(number) => write!(uri, "?version={number}"),
+            VersionSelector::Alias(name) if name != "current" => write!(uri, "?alias={name}"),
+            VersionSelector::Current | VersionSelector::Alias(_) => Ok(()),
+        };
+        uri
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_wire::json::{Limits, Object};
+
+    use super::*;
+
+    #[test]
+    fn one_value_has_one_uri_however_it_is_named() {
+        let place = Place { mount: None, name: "secret".into(), path: "prod/my app".into(), secret: None };
+        for (pick, key, uri) in [
+            (VersionSelector::Current, None, ""),
+            (VersionSelector::Alias("current".into()), Some("a b"), "#a%20b"),
+            (VersionSelector::Alias("next".into()), None, "?alias=next"),
+            (VersionSelector::Number(3), Some("k"), "#k?version=3"),
+        ] {
+            let uri = format!("keyward+kv2://secret/prod/my%20app{uri}");
+            let named = Reading { pick, key: key.map(str::to_owned), purpose: Some("charge".into()), uri: None };
+            let body = format!("{{\"uri\":\"{uri}\",\"purpose\":\"charge\"}}");
+            let body = Object::parse(body.as_bytes(), &Limits::DEFAULT).unwrap();
+            let members = Members::of(body.as_ref(), &["uri", "purpose"]).unwrap();
+            let (by_uri, _) = Reading::by_uri(&uri, members).unwrap();
+            assert_eq!(named.wanted(&place), by_uri.wanted(&place));
+            assert_eq!((&*named.wanted(&place).uri, named.wanted(&place).key), (uri.as_str(), key));
+        }
+    }
+}

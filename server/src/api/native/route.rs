@@ -1,0 +1,329 @@
+//! Which endpoint a request means, and its arguments, checked one by one. Text only.
+
+use std::collections::BTreeMap;
+
+use http::header;
+use keyward_kv::{Attributes, Demote, Disable, Expected, Scope, Status};
+use keyward_model::secret_uri::Form;
+use keyward_model::{Id, SecretUri, secret_uri};
+use keyward_policy::Operation;
+use keyward_wire::fields::Params;
+use keyward_wire::json::Kind as Json;
+
+use super::folder;
+use super::reading::Reading;
+use keyward_core::authorization::secret::Lifecycle;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use keyward_core::request::Request;
+use keyward_core::request::YIELDED;
+use crate::api::input;
+use crate::api::input::Members;
+use crate::api::input::Query;
+use crate::api::input::invalid;
+
+/// Where secrets are whose mount is not named.
+const MOUNT_DEFAULT: &str = "secret";
+/// The longest team, strategy or key, in bytes.
+const WORD_BYTES_MAX: usize = 128;
+/// Entries on a page of a list, at most and by default.
+const PAGE_MAX: usize = 1000;
+/// The longest cursor, in bytes.
+const CURSOR_BYTES_MAX: usize = 1024;
+
+/// What can be done, with its arguments.
+#[derive(Debug)]
+pub(super) enum Action {
+    /// A secret without versions; what rules ask of it, and the labels in its custom metadata.
+    Create(Attributes, BTreeMap<String, String>),
+    /// A version; the value stays in the body.
+    Write { status: Status, expected: Option<u64> },
+    /// The value of a version, or one key of it.
+    Read(Reading),
+    /// What is known about a secret.
+    Show(View),
+    /// The names in a folder.
+    List { after: String, limit: usize },
+    /// A change of aliases, of the status of versions, or of attributes.
+    Lifecycle(Lifecycle),
+}
+
+/// Which part of what is known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum View {
+    /// The secret itself.
+    Secret,
+    /// Its versions.
+    Versions,
+    /// Its aliases.
+    Aliases,
+}
+
+/// How a request names its place.
+pub(super) enum Named {
+    /// By its id.
+    Id(Id),
+    /// By mount and path.
+    Path { mount: String, path: String },
+    /// A folder, by its URI; its path may be empty.
+    Folder { scheme: String, mount: String, path: String },
+    /// By its URI.
+    Uri(SecretUri),
+}
+
+/// Reads method, path, query and body.
+///
+/// # Errors
+/// A problem of the text; no such endpoint.
+pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Named), Refusal> {
+    let segments: Vec<&str> = request.path.split('/').skip(1).collect();
+    let query: &str = &request.query;
+    let (action, named) = match (request.operation, segments.as_slice()) {
+        (Operation::Read, []) => {
+            let (action, prefix) = list(query)?;
+            let (scheme, mount, path) = folder::read(&prefix).map_err(Refusal::Problem)?;
+            (action, Named::Folder { scheme, mount, path })
+        }
+        (Operation::Update, []) => create(members(params, &CREATE_FIELDS, query)?)?,
+        (Operation::Update, ["read"]) => read_by_body(members(params, &READ_FIELDS, query)?)?,
+        (Operation::Update, ["owner"]) => {
+            const WHY: &str = "`uri` must name a secret, without key and version";
+            let body = members(params, &["uri", "ownerTeam"], query)?;
+            let uri = SecretUri::parse(&body.text("uri", WHY)?.ok_or_else(|| invalid(WHY))?, Form::Secret)?;
+            if uri.key().is_some() || uri.selector().is_some() {
+                return Err(invalid(WHY));
+            }
+            (Action::Lifecycle(Lifecycle::SetOwner(word(body, "ownerTeam", TEAM)?)), Named::Uri(uri))
+        }
+        (_, [first, rest @ ..]) if Id::from_uuid(first).is_some() => {
+            let id = Id::from_uuid(first).unwrap_or(Id::ZERO);
+            (by_id(request, params, rest)?, Named::Id(id))
+        }
+        (Operation::Read, [_, _, ..]) => {
+            let query = Query::read(query, &["version", "alias", "key"])?;
+            let pick = match (query.get("version"), query.get("alias")) {
+                (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
+                (Some(number), None) => VersionSelector::Number(input::version(number)?),
+                (None, Some(name)) => VersionSelector::Alias(input::alias(name)?),
+                (None, None) => VersionSelector::Current,
+            };
+            let path = secret_uri::parse_path(&segments.join("/"))?;
+            let reading = Reading { pick, key: key(query.get("key"))?, purpose: None, uri: None };
+            (Action::Read(reading), Named::Path { mount: MOUNT_DEFAULT.to_owned(), path })
+        }
+        (Operation::Read, [_]) => return Err(invalid("the path of a secret is `<environment>/<path>`")),
+        _ => return Err(Refusal::UnsupportedOperation),
+    };
+    Ok((action, named))
+}
+
+const CREATE_FIELDS: [&str; 6] = ["environment", "path", "ownerTeam", "rotationStrategy", "classification", "mount"];
+/// What a team is.
+const TEAM: &str = "`ownerTeam` must be a text of 1 to 128 bytes";
+const READ_FIELDS: [&str; 8] = ["uri", "environment", "path", "secretId", "alias", "version", "key", "purpose"];
+
+/// The members of a body, where the query must be empty.
+fn members<'a>(params: &'a Params<'_>, known: &[&str], query: &str) -> Result<Members<'a>, Refusal> {
+    Query::read(query, &[])?;
+    Members::of(params.body(), known)
+}
+
+fn list(query: &str) -> Result<(Action, String), Refusal> {
+    let query = Query::read(query, &["prefix", "after", "limit"])?;
+    let prefix =
+        query.get("prefix").ok_or_else(|| invalid("`prefix` must be the URI of a folder, with a slash at its end"))?;
+    let limit = match query.get("limit") {
+        None => PAGE_MAX,
+        Some(text) => {
+            let number = text.parse::<usize>().ok().filter(|number| (1..=PAGE_MAX).contains(number));
+            number.ok_or_else(|| invalid("`limit` must be a number from 1 to 1000"))?
+        }
+    };
+    let after = query.get("after").unwrap_or_default();
+    if after.len() > CURSOR_BYTES_MAX {
+        return Err(invalid("`after` must be the `next` of the page before"));
+    }
+    Ok((Action::List { after: after.to_owned(), limit }, prefix.to_owned()))
+}
+
+fn create(body: Members<'_>) -> Result<(Action, Named), Refusal> {
+    let team = word(body, "ownerTeam", TEAM)?;
+    let strategy = word(body, "rotationStrategy", "`rotationStrategy` must be a text of 1 to 128 bytes")?;
+    let classification =
+        body.get("classification").map_or(Ok(Attributes::UNSET.classification), |_| classification(body))?;
+    let mount = match body.get("mount").map(|raw| raw.text()) {
+        None => MOUNT_DEFAULT,
+        // A mount's name needs no escapes, so it stands in the body as it is.
+        Some(text) => text
+            .strip_prefix('"')
+            .and_then(|text| text.strip_suffix('"'))
+            .ok_or_else(|| invalid("`mount` must be the name of a KV v2 mount"))?,
+    };
+    let path = path_of(body)?;
+    let metadata = BTreeMap::from([
+        ("owner_team".to_owned(), team.clone()),
+        ("rotation_strategy".to_owned(), strategy),
+        ("classification".to_owned(), classification.to_string()),
+    ]);
+    let attributes = Attributes { classification, owner_team: Some(team), ..Attributes::UNSET };
+    Ok((Action::Create(attributes, metadata), Named::Path { mount: mount.to_owned(), path }))
+}
+
+fn classification(body: Members<'_>) -> Result<u8, Refusal> {
+    let level = body.get("classification").and_then(|raw| raw.text().parse().ok());
+    level
+        .filter(|level| *level <= Attributes::CLASSIFICATION_MAX)
+        .ok_or_else(|| invalid("`classification` must be a number from 0 to 4"))
+}
+
+fn read_by_body(body: Members<'_>) -> Result<(Action, Named), Refusal> {
+    if let Some(uri) = body.text("uri", "`uri` must be the URI of a secret")? {
+        return Reading::by_uri(&uri, body).map(|(reading, named)| (Action::Read(reading), named));
+    }
+    let name = body.text("alias", "`alias` must be a text")?;
+    let pick = match (body.get("version"), name) {
+        (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
+        (Some(raw), None) => VersionSelector::Number(input::version(raw.text())?),
+        (None, Some(name)) => VersionSelector::Alias(input::alias(&name)?),
+        (None, None) => VersionSelector::Current,
+    };
+    let key = key(body.text("key", "`key` must be a text")?.as_deref())?;
+    let named = match body.text("secretId", "`secretId` must be the id of a secret")? {
+        None => Named::Path { mount: MOUNT_DEFAULT.to_owned(), path: path_of(body)? },
+        Some(_) if body.get("environment").is_some() || body.get("path").is_some() => {
+            return Err(invalid("give either `secretId`, or `environment` and `path`"));
+        }
+        Some(id) => Named::Id(Id::from_uuid(&id).ok_or_else(|| invalid("`secretId` must be the id of a secret"))?),
+    };
+    Ok((Action::Read(Reading { pick, key, purpose: input::purpose(body)?, uri: None }), named))
+}
+
+/// What is asked of a secret that is named by its id; `rest` are the segments after it.
+fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action, Refusal> {
+    let query: &str = &request.query;
+    let body = |known: &[&str]| members(params, known, query);
+    let no_query = || Query::read(query, &[]).map(drop);
+    Ok(Action::Lifecycle(match (request.operation, rest) {
+        (Operation::Read, []) => return no_query().map(|()| Action::Show(View::Secret)),
+        (Operation::Read, ["versions"]) => return no_query().map(|()| Action::Show(View::Versions)),
+        (Operation::Read, ["aliases"]) => return no_query().map(|()| Action::Show(View::Aliases)),
+        (Operation::Update, ["versions"]) => return write(body(&["value", "status", "expected_version"])?),
+        (Operation::Update, ["aliases", name]) => {
+            let name = input::alias(name)?;
+            point(request, body(&["version", "expectedPreviousVersion", "demote"])?, name)?
+        }
+        (Operation::Delete, ["aliases", name]) => {
+            let name = input::alias(name)?;
+            let query = Query::read(query, &["expectedVersion"])?;
+            let version = query.get("expectedVersion");
+            let version = version.ok_or_else(|| invalid("`expectedVersion` must say where the alias points now"))?;
+            let expected = Expected { version: Some(input::version(version)?), revision: revision(request)? };
+            Lifecycle::RemoveAlias { name, expected }
+        }
+        (Operation::Update, ["versions", number, "disable"]) => {
+            let number = input::version(number)?;
+            let how = match body(&["emergency"])?.get("emergency").map(|raw| raw.text()) {
+                None | Some("false") => Disable::Ordinary,
+                Some("true") => Disable::Emergency,
+                Some(_) => return Err(invalid("`emergency` must be true or false")),
+            };
+            Lifecycle::Disable(number, how)
+        }
+        (Operation::Update, ["versions", number, "enable"]) => {
+            body(&[]).and(input::version(number)).map(Lifecycle::Enable)?
+        }
+        (Operation::Update, ["versions", number, "destroy"]) => {
+            body(&[]).and(input::version(number)).map(Lifecycle::Destroy)?
+        }
+        (Operation::Update, ["versions", number, "undelete"]) => {
+            body(&[]).and(input::version(number)).map(|number| Lifecycle::Undelete(Scope::Version(number)))?
+        }
+        (Operation::Delete, ["versions", number]) => {
+            no_query().and(input::version(number)).map(|number| Lifecycle::Delete(Scope::Version(number)))?
+        }
+        (Operation::Update, ["owner"]) => Lifecycle::SetOwner(word(body(&["ownerTeam"])?, "ownerTeam", TEAM)?),
+        (Operation::Update, ["classification"]) => {
+            let body = body(&["classification", "egressOnly"])?;
+            let egress_only = match body.get("egressOnly").map(|raw| raw.text()) {
+                None => None,
+                Some("false") => Some(false),
+                Some("true") => Some(true),
+                Some(_) => return Err(invalid("`egressOnly` must be true or false")),
+            };
+            Lifecycle::Classify { classification: classification(body)?, egress_only }
+        }
+        (Operation::Delete, []) => no_query().map(|()| Lifecycle::Delete(Scope::Secret))?,
+        (Operation::Update, ["undelete"]) => body(&[]).map(|_| Lifecycle::Undelete(Scope::Secret))?,
+        _ => return Err(Refusal::UnsupportedOperation),
+    }))
+}
+
+fn write(body: Members<'_>) -> Result<Action, Refusal> {
+    match body.get("value").map(|raw| raw.kind()) {
+        Some(Json::String | Json::Object) => {}
+        _ => return Err(invalid("`value` must be a text or an object")),
+    }
+    let status = match body.text("status", "`status` must be \"PENDING\" or \"CURRENT\"")?.as_deref() {
+        Some("PENDING") => Status::Pending,
+        Some("CURRENT") => Status::Current,
+        _ => return Err(invalid("`status` must be \"PENDING\" or \"CURRENT\"")),
+    };
+    let why =
+        "`expected_version` must be given: the version that `current` points to (0 if there is none), or null for any";
+    Ok(Action::Write { status, expected: body.number_or_null("expected_version", why)? })
+}
+
+fn point(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle, Refusal> {
+    let version = body.version("version", "`version` must be the number of a version")?;
+    let why =
+        "`expectedPreviousVersion` must be given: the version that the alias points to, or null if it does not exist";
+    let expected =
+        Expected { version: body.number_or_null("expectedPreviousVersion", why)?, revision: revision(request)? };
+    let demote = match body.get("demote") {
+        None => Demote::Previous(None),
+        Some(raw) if raw.string().as_deref() == Some("disable") && name == "current" => Demote::Disable,
+        Some(_) => return Err(invalid("`demote` is \"disable\", and only where `current` moves")),
+    };
+    let demote = (name == "current").then_some(demote);
+    Ok(Lifecycle::SetAlias { name, version, expected, demote })
+}
+
+/// The revision in `If-Match`, which stands in quotes.
+fn revision(request: &Request) -> Result<Option<u64>, Refusal> {
+    let mut values = request.headers.get_all(header::IF_MATCH).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let text = value.to_str().ok().and_then(|text| text.strip_prefix('"')?.strip_suffix('"'));
+    let number = text.filter(|text| text.bytes().all(|b| b.is_ascii_digit())).and_then(|text| text.parse().ok());
+    match (number, values.next()) {
+        (Some(number), None) => Ok(Some(number)),
+        _ => Err(invalid("`If-Match` must be the revision of the alias, in quotes")),
+    }
+}
+
+/// The members `environment` and `path`, decoded.
+fn path_of(body: Members<'_>) -> Result<String, Refusal> {
+    let why = "`environment` must be one segment that is neither an id nor a word of KV v2's own paths";
+    let environment = body.text("environment", why)?.ok_or_else(|| invalid(why))?;
+    if environment.contains('/') || YIELDED.contains(&environment.as_ref()) || Id::from_uuid(&environment).is_some() {
+        return Err(invalid(why));
+    }
+    let why = "`path` must be the secret's path below its environment";
+    let path = body.text("path", why)?.ok_or_else(|| invalid(why))?;
+    Ok(secret_uri::parse_path(&format!("{environment}/{path}"))?)
+}
+
+fn word(body: Members<'_>, name: &str, why: &'static str) -> Result<String, Refusal> {
+    let text = body.text(name, why)?.ok_or_else(|| invalid(why))?;
+    let fits = !text.is_empty() && text.len() <= WORD_BYTES_MAX && text.chars().all(keyward_wire::gotext::is_printable);
+    if fits { Ok(text.into_owned()) } else { Err(invalid(why)) }
+}
+
+fn key(name: Option<&str>) -> Result<Option<String>, Refusal> {
+    match name {
+        Some(name) if name.is_empty() || name.len() > WORD_BYTES_MAX => {
+            Err(invalid("`key` must be a text of 1 to 128 bytes"))
+        }
+        other => Ok(other.map(str::to_owned)),
+    }
+}

@@ -1,0 +1,169 @@
+//! What rules ask of a secret, as it is set and shown.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use http::header;
+use keyward_cedar::Attributes;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::pep;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Table};
+use keyward_peers::rows;
+use keyward_peers::rows::NodeRow;
+use keyward_secrets::engines::kv2::ENGINE;
+use keyward_state::tenant::Tenant;
+use keyward_state::{Columns, Draft};
+
+use super::*;
+use crate::testing::{on_a_node, request};
+
+#[test]
+fn owner_and_classification_are_fields_of_the_secret() {
+    let server = Server::dev();
+    let secret = server.secret("a");
+    let shown = |secret: &str| {
+        let shown = server.good(200, "GET", secret, &Value::Null);
+        json!([shown["ownerTeam"], shown["classification"], shown["egressOnly"]])
+    };
+    assert_eq!(shown(&secret), json!(["payments", 2, false]));
+
+    // Labels change nothing.
+    let labels = json!({ "custom_metadata": { "owner_team": "others", "classification": "0" } });
+    server.good(204, "POST", "secret/metadata/prod/a", &labels);
+    assert_eq!(shown(&secret), json!(["payments", 2, false]));
+    server.good(200, "POST", "secret/data/prod/b", &json!({ "data": {} }));
+    let other = server.good(200, "GET", "secrets/prod/b", &Value::Null)["secretId"].as_str().unwrap().to_owned();
+    assert_eq!(shown(&format!("secrets/{other}")), json!([null, 2, false]));
+
+    let (owner, class) = (format!("{secret}/owner"), format!("{secret}/classification"));
+    let id = secret.trim_start_matches("secrets/");
+    let set = server.good(200, "PUT", &owner, &json!({ "ownerTeam": "billing" }));
+    assert_eq!(set, json!({ "secretId": id, "ownerTeam": "billing", "classification": 2, "egressOnly": false }));
+    server.good(200, "PUT", &class, &json!({ "classification": 3, "egressOnly": true }));
+    server.good(200, "PUT", &class, &json!({ "classification": 4 }));
+    assert_eq!(shown(&secret), json!(["billing", 4, true]));
+    // They outlive every other change, and the labels are still those that somebody wrote.
+    server.version(&secret, "x", "CURRENT");
+    server.good(200, "POST", "secret/data/prod/a", &json!({ "data": { "k": "v" } }));
+    server.good(204, "POST", "secret/metadata/prod/a", &json!({ "max_versions": 3 }));
+    assert_eq!(shown(&secret), json!(["billing", 4, true]));
+    let there = server.good(200, "GET", "secret/metadata/prod/a", &Value::Null);
+    assert_eq!(there["data"]["custom_metadata"], labels["custom_metadata"]);
+
+    for (target, body, code) in [
+        (&owner, json!({}), "INVALID_FIELD"),
+        (&owner, json!({ "ownerTeam": "" }), "INVALID_FIELD"),
+        (&owner, json!({ "ownerTeam": null }), "INVALID_FIELD"),
+        (&owner, json!({ "ownerTeam": "a", "classification": 1 }), "UNKNOWN_FIELD"),
+        (&class, json!({ "egressOnly": true }), "INVALID_FIELD"),
+        (&class, json!({ "classification": 5 }), "INVALID_FIELD"),
+        (&class, json!({ "classification": "4" }), "INVALID_FIELD"),
+        (&class, json!({ "classification": 1, "egressOnly": "yes" }), "INVALID_FIELD"),
+        (&format!("{secret}/versions"), json!({}), "METHOD_NOT_ALLOWED"),
+        (&secret, json!({}), "METHOD_NOT_ALLOWED"),
+    ] {
+        server.bad(code, "PUT", target, &body);
+    }
+    assert_eq!(shown(&secret), json!(["billing", 4, true]));
+
+    let audit = server.stop();
+    for (kind, action) in [("OWNER_CHANGED", "owner_update"), ("METADATA_CHANGED", "administer")] {
+        let of_kind = |line: &&str| line.contains(&format!("\"{kind}\"")) && line.contains("\"channel\":\"native\"");
+        let record = audit.lines().find(of_kind).unwrap_or_else(|| panic!("{kind} is not in the audit"));
+        assert!(record.contains(&format!("\"action\":\"{action}\"")) && record.contains("\"rr1."), "{record}");
+    }
+    assert!(!audit.contains("billing"));
+}
+
+#[test]
+fn nobody_reads_what_only_the_server_may_use() {
+    let server = Server::dev();
+    let secret = server.secret("a");
+    server.version(&secret, "s3cr3t", "CURRENT");
+    let class = format!("{secret}/classification");
+    let uri = json!({ "uri": "keyward+kv2://secret/prod/a#value" });
+    let reads = [
+        ("GET", "secrets/prod/a", &Value::Null),
+        ("POST", "secrets/read", &uri),
+        ("GET", "secret/data/prod/a", &Value::Null),
+        ("GET", "secret/data/prod/a?version=1", &Value::Null),
+        ("GET", "secret/subkeys/prod/a", &Value::Null),
+    ];
+    for (egress_only, status) in [(true, 403), (false, 200)] {
+        server.good(200, "PUT", &class, &json!({ "classification": 2, "egressOnly": egress_only }));
+        for (method, target, body) in &reads {
+            let got = server.root(method, target, body);
+            assert_eq!(
+                (got.status, got.body.to_string().contains("s3cr3t")),
+                (status, status == 200 && !target.contains("subkeys")),
+                "{target}"
+            );
+        }
+        server.good(200, "GET", "secret/metadata/prod/a", &Value::Null);
+        server.good(200, "GET", &secret, &Value::Null);
+    }
+}
+
+#[test]
+fn a_policy_on_the_metadata_speaks_for_them() {
+    let server = Server::dev();
+    let secret = server.secret("a");
+    let (team, class) = (json!({ "ownerTeam": "b" }), json!({ "classification": 1 }));
+    let path = "path \"secret/metadata/prod/a\"";
+    let reader = server.token("reader", &format!("{path} {{ capabilities = [\"read\", \"create\"] }}"));
+    let writer = server.token("writer", &format!("{path} {{ capabilities = [\"update\"] }}"));
+    let labels = "capabilities = [\"update\"]\n allowed_parameters = { custom_metadata = [] }";
+    let labeller = server.token("labeller", &format!("{path} {{ {labels} }}"));
+    for (property, body) in [("owner", &team), ("classification", &class)] {
+        let status = |token, secret: &str| server.call(token, "PUT", &format!("{secret}/{property}"), body).status;
+        assert_eq!((status(&reader, &secret), status(&labeller, &secret)), (403, 403), "{property}");
+        assert_eq!(status(&writer, "secrets/00000000-0000-4000-8000-000000000000"), 403);
+        assert_eq!(status(&writer, &secret), 200, "{property}");
+    }
+}
+
+#[test]
+fn what_an_older_release_cannot_read_waits_until_it_is_asked_for() {
+    on_a_node(async |worker, _| {
+        write(worker, |draft| {
+            let row = br#"{"name":"default","format":2}"#;
+            rows::put_node(draft, 2, &NodeRow { format: Some(2), ..NodeRow::sample(2, "old") })?;
+            Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.key(), Columns::default(), row)?)
+        })
+        .await;
+        let create = async |path: &str, classification: u8| {
+            let mut body = new_secret(path);
+            body["classification"] = json!(classification);
+            let mut asked = request(worker, "root", "POST", "secrets", &body.to_string());
+            asked.headers.insert(header::CONTENT_TYPE, "application/json".parse().unwrap());
+            let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+            let text = String::from_utf8(answer.body(Id::ZERO)).unwrap();
+            (answer.status, text, worker.tables().unwrap().format)
+        };
+        let attributes = |path: &str| {
+            let mount = worker.tables().unwrap().mounts.get("secret/").cloned().unwrap();
+            ENGINE.attributes.unwrap()(worker, &mount, path).unwrap()
+        };
+        // A team is a label, as it was.
+        let (status, _, format) = create("plain", 2).await;
+        assert_eq!((status, format, attributes("prod/plain")), (201, 2, Attributes::DEFAULT));
+        // A classification is not dropped in silence.
+        let (status, text, format) = create("held", 3).await;
+        assert_eq!((status, format, attributes("prod/held")), (400, 2, Attributes::ABSENT));
+        assert!(text.contains("keyward operator formats"), "{text}");
+
+        write(worker, |draft| Ok(rows::put_node(draft, 2, &NodeRow { format: Some(3), ..NodeRow::sample(2, "new") })?))
+            .await;
+        let (status, _, format) = create("held", 3).await;
+        assert_eq!((status, format), (201, 3));
+        let owner_team = Some("payments".to_owned());
+        assert_eq!(attributes("prod/held"), Attributes { classification: 3, owner_team, ..Attributes::DEFAULT });
+    });
+}
+
+async fn write(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<(), Refusal>) {
+    let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+    worker.write(&facts, decide).await.unwrap();
+}

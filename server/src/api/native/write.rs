@@ -1,0 +1,121 @@
+//! Changes through the native API: the change that a call means, and its answer.
+
+use keyward_kv::{Attributes, KvError, LifecycleError, SecretRecord, Status, to_stored};
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Params;
+use serde_json::{Value, json};
+
+use super::call::Understood;
+use super::read::{moment, owner_team};
+use super::route::Action;
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::Lifecycle;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::pipeline::context::Context;
+use keyward_core::error::Detail;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use crate::api::input;
+use crate::api::input::invalid;
+use keyward_secrets::store::Applied;
+use keyward_secrets::store::ChangeError;
+use keyward_secrets::store::SecretStore;
+
+/// The change that an action means; `None` for a read.
+pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> {
+    Some(match action {
+        Action::Read(_) | Action::Show(_) | Action::List { .. } => return None,
+        Action::Create(attributes, labels) => Change::Create { attributes: attributes.clone(), labels: labels.clone() },
+        Action::Write { status, expected } => {
+            let data = to_stored(input::whole_value(params.body()?.get("value")?).expose());
+            Change::Write { data, cas: expected.map(input::signed), status: *status }
+        }
+        Action::Lifecycle(change) => Change::Lifecycle(change.clone()),
+    })
+}
+
+/// Makes the change in one command. One that changes nothing writes nothing.
+///
+/// # Errors
+/// No such secret or version; a compare-and-swap fails; the status of a version does not allow it.
+pub(super) async fn apply(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal> {
+    let authorization = context.authorization::<Change>()?;
+    let render = |Applied { record, versions }| {
+        let record = record.ok_or(Refusal::Problem(Problem::SECRET_NOT_FOUND))?;
+        Ok(answer(call, authorization.operation(), &record, versions.last().copied()))
+    };
+    let apply = |draft: &mut keyward_state::Draft<'_>| {
+        SecretStore::apply(draft, &authorization).map_err(|error| match error {
+            ChangeError::Missing => Refusal::Problem(Problem::SECRET_NOT_FOUND),
+            ChangeError::Exists => Refusal::explained(Problem::CAS_MISMATCH, "there is a secret at this path already"),
+            ChangeError::Kv(KvError::CasRequired) => {
+                invalid("`expected_version` must be a number: this secret or mount demands it")
+            }
+            ChangeError::Kv(KvError::CasMismatch) => Refusal::Problem(Problem::CAS_MISMATCH),
+            ChangeError::Lifecycle(error) => refused(&error, || authorization.may(&ReadMetadata)),
+            other => other.into(),
+        })
+    };
+    context.write_answer(apply, render).await
+}
+
+fn answer(call: &Understood, change: &Change, record: &SecretRecord, added: Option<u64>) -> Answer {
+    let with_id = |status, mut body: Value| {
+        body["secretId"] = json!(record.id.to_uuid());
+        Answer::bare(status, &body)
+    };
+    match change {
+        Change::Create { .. } => {
+            with_id(201, json!({ "uri": call.place.uri(&call.place.path), "created": moment(record.created) }))
+        }
+        Change::Write { status, .. } => {
+            let created = added.and_then(|number| record.version(number)).map(|version| moment(version.created));
+            with_id(201, json!({ "version": added, "status": status.name(), "created": created }))
+        }
+        Change::Lifecycle(Lifecycle::SetAlias { name, version, .. }) => {
+            let revision = record.aliases.get(name).map(|pointer| pointer.revision);
+            with_id(200, json!({ "alias": name, "version": version, "revision": revision }))
+        }
+        Change::Lifecycle(Lifecycle::Disable(number, _) | Lifecycle::Enable(number) | Lifecycle::Destroy(number)) => {
+            let status = record.version(*number).map(|version| version.status.name());
+            with_id(200, json!({ "version": number, "status": status }))
+        }
+        Change::Lifecycle(Lifecycle::SetOwner(_) | Lifecycle::Classify { .. }) => {
+            let Attributes { classification, egress_only, .. } = record.attributes;
+            with_id(
+                200,
+                json!({ "ownerTeam": owner_team(record), "classification": classification, "egressOnly": egress_only }),
+            )
+        }
+        _ => Answer::no_content(),
+    }
+}
+
+/// Why the life cycle does not allow a change. Only callers who may read the metadata learn where an alias points.
+fn refused(error: &LifecycleError, may_read_metadata: impl FnOnce() -> bool) -> Refusal {
+    let conflict = |text| Refusal::explained(Problem::VERSION_STATE_CONFLICT, text);
+    match error {
+        LifecycleError::VersionNotFound(_) => Refusal::Problem(Problem::SECRET_VERSION_NOT_FOUND),
+        LifecycleError::StateConflict(Status::Disabled) => conflict("the version is disabled: enable it first"),
+        LifecycleError::StateConflict(Status::Destroyed) => conflict("the version is destroyed"),
+        LifecycleError::StateConflict(Status::Current) => {
+            conflict("`current` points to the version: promote another first")
+        }
+        LifecycleError::StateConflict(Status::Previous) => conflict("the version is still readable: disable it first"),
+        LifecycleError::StateConflict(Status::Pending) => conflict("the version is pending: promote it first"),
+        LifecycleError::Deleted => conflict("the version is deleted: undelete it first"),
+        LifecycleError::Referenced => conflict("an alias points to the version: move it first"),
+        LifecycleError::Retained { .. } => {
+            conflict("the version must be kept a while yet: `lifecycle.retention_min_s` says how long")
+        }
+        LifecycleError::AliasMismatch { actual } if may_read_metadata() => {
+            Refusal::Explained(Problem::ALIAS_CAS_MISMATCH, Detail::Actual(*actual))
+        }
+        LifecycleError::AliasMismatch { .. } | LifecycleError::AliasNotFound => {
+            Refusal::Problem(Problem::ALIAS_CAS_MISMATCH)
+        }
+        LifecycleError::AliasReserved => Refusal::Problem(Problem::ALIAS_RESERVED),
+        LifecycleError::AliasInvalid => Refusal::Problem(Problem::INVALID_ALIAS),
+        LifecycleError::TooManyAliases => invalid("a secret has at most 8 custom aliases: remove one first"),
+    }
+}

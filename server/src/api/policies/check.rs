@@ -1,0 +1,292 @@
+//! What a change would do, found out before anything is done: whether its texts can be read, and who gains and loses by it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use keyward_cedar::{Document, Expansion, Fault, Language, RuleSet};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::mounts::MountTable;
+use keyward_core::tables::rules::active::{Active, Loaded};
+use keyward_core::tables::rules::change::Edit;
+use keyward_core::tables::rules::compiler::{CompilePermit, Compiler, Queue};
+use keyward_core::tables::rules::drafts::Wanted;
+use keyward_core::tables::rules::rows::{Place, Text};
+use keyward_core::tables::rules::schemes::{Misnamed, misnamed};
+use keyward_core::tables::rules::{CHANGE_BYTES_MAX, CHANGE_RULES_MAX, change, rows};
+use keyward_wire::answer::Answer;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::effects::{self, Effects};
+use super::{look, may_look, pv};
+use crate::api::input::{Members, invalid};
+
+/// One change as it is sent.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Given {
+    name: String,
+    language: Option<Language>,
+    text: Option<String>,
+    remove: Option<bool>,
+}
+
+/// A change that was looked at.
+pub(super) struct Checked {
+    /// The rules in force then.
+    pub(super) base: Arc<Active>,
+    /// What is to be written.
+    pub(super) edits: BTreeMap<String, Edit>,
+    /// Who gains and loses; empty where there are errors.
+    pub(super) effects: Effects,
+    /// The documents that are written or restored, compiled.
+    documents: BTreeMap<String, (Text, Loaded)>,
+    errors: Vec<Value>,
+    warnings: Vec<Value>,
+    readings: Vec<Value>,
+    /// Held as long as the compiled rules take up memory.
+    _permit: Option<CompilePermit>,
+}
+
+/// Reads the member `changes`.
+///
+/// # Errors
+/// It is not a list of documents.
+pub(super) fn changes(body: Members<'_>) -> Result<Vec<Wanted>, Refusal> {
+    const WHY: &str = "`changes` must be a list of objects with a `name`, and a `text` or `remove`: true; `language` is \"cedar\" or \
+                       \"json\"";
+    let given = body.get("changes").and_then(|raw| serde_json::from_str::<Vec<Given>>(raw.text()).ok());
+    let read = |Given { name, language, text, remove }| match (text, remove) {
+        (Some(text), None | Some(false)) => {
+            let is_json = text.trim_start().starts_with(['{', '[']);
+            let language = language.unwrap_or(if is_json { Language::Json } else { Language::Cedar });
+            Ok(Wanted::Write(Document { name, language, text }))
+        }
+        (None, Some(true)) if language.is_none() => Ok(Wanted::Remove(name)),
+        _ => Err(invalid(WHY)),
+    };
+    let changes = given.ok_or_else(|| invalid(WHY))?.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    change::check(changes.iter().map(Wanted::name))?;
+    Ok(changes)
+}
+
+/// `POST /v1/policies/validate`.
+pub(super) async fn validate(context: &Context<'_>) -> Result<Answer, Refusal> {
+    may_look(context)?;
+    let changes = changes(Members::of(context.params.body(), &["changes"])?)?;
+    let checked = Checked::of(context, &context.worker.app.state::<Compiler>().validations, changes).await?;
+    Ok(Answer::bare(200, &checked.told()))
+}
+
+impl Checked {
+    /// Checks a change of the rules in force, after the requests that are already in `queue`.
+    ///
+    /// # Errors
+    /// The queue is full, or a row cannot be read. Faults of the texts are no error here.
+    pub(super) async fn of(context: &Context<'_>, queue: &Queue, changes: Vec<Wanted>) -> Result<Self, Refusal> {
+        if let Some(error) = over_limit(&changes) {
+            return Ok(Self { errors: vec![error], ..Self::new(&context.worker.tables()?.rules) });
+        }
+        let permit = queue.acquire().await?;
+        let tables = context.worker.tables()?;
+        let (mut checked, mounts) = (Self::new(&tables.rules), Arc::clone(&tables.mounts));
+        let compile = move || {
+            changes.into_iter().for_each(|wanted| checked.add(wanted, &mounts));
+            checked
+        };
+        permit.run(compile).await?.compare(context, permit).await
+    }
+
+    /// Checks a rollback from `base`. The limits on a change do not apply: what was in force can always be restored.
+    ///
+    /// # Errors
+    /// A row cannot be read.
+    pub(super) async fn back(
+        context: &Context<'_>,
+        permit: CompilePermit,
+        base: &Arc<Active>,
+        edits: BTreeMap<String, Edit>,
+    ) -> Result<Self, Refusal> {
+        let mut checked = Self::new(base);
+        for (name, edit) in &edits {
+            let Edit::Restore(place) = edit else { continue };
+            let (text, place) = (rows::text(&mut look::seen(context, &*context.keys()?), place)?, place.clone());
+            let compile = move || {
+                let loaded = Loaded::compile(&text, place);
+                (text, loaded)
+            };
+            checked.documents.insert(name.clone(), permit.run(compile).await?);
+        }
+        Self { edits, ..checked }.compare(context, permit).await
+    }
+
+    fn new(base: &Arc<Active>) -> Self {
+        Self {
+            base: Arc::clone(base),
+            edits: BTreeMap::new(),
+            effects: Effects::default(),
+            documents: BTreeMap::new(),
+            errors: Vec::new(),
+            warnings: Vec::new(),
+            readings: Vec::new(),
+            _permit: None,
+        }
+    }
+
+    /// Compiles one document of the change.
+    fn add(&mut self, wanted: Wanted, mounts: &MountTable) {
+        let document = match wanted {
+            Wanted::Write(document) => document,
+            Wanted::Remove(name) if self.base.documents.contains_key(&name) => {
+                self.edits.insert(name, Edit::Remove);
+                return;
+            }
+            Wanted::Remove(name) => {
+                self.errors.push(json!({ "name": name, "text": "there is no such document" }));
+                return;
+            }
+        };
+        let (name, language, version) = (document.name.clone(), document.language, self.base.version + 1);
+        if document.text.trim().is_empty() {
+            self.errors.push(json!({ "name": name, "line": 1, "column": 1,
+                "text": "the document is empty; to take its rules out of force, delete it" }));
+            return;
+        }
+        match Text::of(document, version, &|name| scheme_of(mounts, name)) {
+            Ok((text, rules)) => {
+                self.warnings.extend(rules.warnings().iter().map(|warning| placed(&name, warning)));
+                for reading in rules.readings().iter().filter(|reading| is_path_of_vault(&reading.read_as)) {
+                    let text = format!(
+                        "`{}` names the path of a request: leave `data` out, like secret/prod/*",
+                        reading.given
+                    );
+                    self.warnings.push(json!({ "name": name, "text": text }));
+                }
+                self.readings.extend(rules.readings().iter().map(|reading| json!(reading)));
+                let place = Place { version, at: 0, sha256: change::hash(&text) };
+                let loaded = Loaded { place, language, rules: Some(Arc::new(rules)) };
+                self.documents.insert(name.clone(), (text.clone(), loaded));
+                self.edits.insert(name, Edit::Write(text));
+            }
+            Err(faults) => self.errors.extend(faults.iter().map(|fault| placed(&name, fault))),
+        }
+    }
+
+    /// The rules after the change. Adds the errors that only show in the whole set.
+    fn combine(&mut self, strict: bool) -> Active {
+        let loaded = |name: &String| (name.clone(), self.documents.get(name).map(|(_, loaded)| loaded.clone()));
+        let after = self.base.changed(self.edits.keys().map(loaded).collect(), strict);
+        for name in after.documents.iter().filter(|(_, document)| document.rules.is_none()).map(|(name, _)| name) {
+            self.errors
+                .push(json!({ "name": name, "text": "this release cannot read the document: change or remove it" }));
+        }
+        let rules: Vec<_> = after.documents.values().filter_map(|document| document.rules.clone()).collect();
+        self.errors.extend(RuleSet::clashes(&rules).iter().map(|(name, fault)| placed(name, fault)));
+        after
+    }
+
+    async fn compare(mut self, context: &Context<'_>, permit: CompilePermit) -> Result<Self, Refusal> {
+        let strict = context.worker.app.config.enforcement.strict;
+        let (after, mut checked) = permit.run(move || (self.combine(strict), self)).await?;
+        if checked.errors.is_empty() {
+            let names: Vec<_> = checked.edits.keys().map(String::as_str).collect();
+            let texts: Vec<_> = checked.documents.values().map(|(text, _)| text.document.text.as_str()).collect();
+            let deadline = Instant::now() + effects::DURATION_MAX;
+            let effects = effects::between(context, (&checked.base, &after), &names, &texts, deadline).await?;
+            // Last, because a mount may have changed while this request was waiting.
+            let tables = context.worker.tables()?;
+            for (name, (text, _)) in &checked.documents {
+                let found = misnamed(text, &|mount| scheme_of(&tables.mounts, mount));
+                checked.errors.extend(found.map(|found| other_scheme(name, &text.document.text, &found)));
+            }
+            if checked.errors.is_empty() {
+                checked.warnings.extend(effects.warning().map(|text| json!({ "name": names.first(), "text": text })));
+                checked.effects = effects;
+            }
+        }
+        Ok(Self { _permit: Some(permit), ..checked })
+    }
+
+    /// Hands the compiled documents to the rules in force, so that this node does not compile them again once they are active.
+    pub(super) fn offer_compiled(&self) {
+        self.base.offer(self.documents.clone());
+    }
+
+    /// That it can be put in force.
+    ///
+    /// # Errors
+    /// It cannot; or the caller itself would lose by it, and did not say that this is meant.
+    pub(super) fn demand(&self, force: bool) -> Result<(), Refusal> {
+        if !self.errors.is_empty() {
+            Err(Refusal::explained(
+                Problem::POLICY_INVALID,
+                "`POST /v1/policies/validate` says what is wrong, and where",
+            ))
+        } else if self.effects.loses_own && !force {
+            Err(Refusal::Problem(Problem::POLICY_NEEDS_FORCE))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// As callers are told.
+    pub(super) fn told(&self) -> Value {
+        json!({
+            "valid": self.errors.is_empty(),
+            "errors": self.errors,
+            "warnings": self.warnings,
+            "readings": self.readings,
+            "effects": { "gains": self.effects.gains, "loses": self.effects.loses },
+            "base_version": pv(self.base.version),
+            "loses_own": self.effects.loses_own,
+        })
+    }
+}
+
+/// The error for a change that expands beyond a limit. It names the document with which the limit is passed.
+fn over_limit(changes: &[Wanted]) -> Option<Value> {
+    let mut total = Expansion::default();
+    for wanted in changes {
+        let Wanted::Write(document) = wanted else { continue };
+        total = total.plus(Expansion::of(document));
+        let limit = if total.rules > CHANGE_RULES_MAX {
+            format!("{CHANGE_RULES_MAX} rules, one for each pair of principal and resource")
+        } else if total.bytes > CHANGE_BYTES_MAX {
+            format!("{CHANGE_BYTES_MAX} bytes, with conditions and obligations counted for each rule")
+        } else {
+            continue;
+        };
+        let text = format!("the change expands to more than {limit}: use groups or folders, or make several changes");
+        return Some(json!({ "name": document.name, "text": text }));
+    }
+    None
+}
+
+/// Whether a place begins like the paths of KV version 2 on Vault's API, which no secret does.
+fn is_path_of_vault(uri: &str) -> bool {
+    let path = uri.split_once("://").and_then(|(_, rest)| rest.split_once('/')).map_or("", |(_, path)| path);
+    path.starts_with("data/") || path.starts_with("metadata/")
+}
+
+/// The scheme of a mount that holds secrets.
+fn scheme_of(mounts: &MountTable, name: &str) -> Option<String> {
+    let mount = mounts.get(&format!("{name}/"))?;
+    mount.has_secrets().then(|| mount.scheme().to_owned())
+}
+
+/// What is wrong with a URI that names no secret, though its mount is there.
+fn other_scheme(name: &str, text: &str, found: &Misnamed) -> Value {
+    let Misnamed { at, mount, named, own } = found;
+    let before = text.get(..at.unwrap_or_default()).unwrap_or_default();
+    let line = before.matches('\n').count() + 1;
+    let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
+    let text = format!("{named}://{mount}/ names no secrets: those of {mount}/ begin with {own}://{mount}/");
+    json!({ "name": name, "line": line, "column": column, "text": text })
+}
+
+/// Something about a document, with its place in it.
+fn placed(name: &str, fault: &Fault) -> Value {
+    json!({ "name": name, "line": fault.line, "column": fault.column, "text": fault.text })
+}

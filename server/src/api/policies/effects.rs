@@ -1,0 +1,193 @@
+//! Who gains and who loses by a change of rules: decided before and after it, at the places that its documents name.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use keyward_cedar::Action;
+use keyward_core::audit::denial::Outcome;
+use keyward_core::authorization::decision::Others;
+use keyward_core::authorization::secret::List;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Session;
+use keyward_core::pipeline::context::Context;
+use keyward_core::request::question::Question;
+use keyward_core::tables::rules::active::Active;
+use keyward_core::tables::rules::rows;
+use keyward_model::secret_uri::{Form, SecretUri, escape};
+use keyward_policy::Ask;
+use keyward_secrets::store::SecretStore;
+use serde_json::{Value, json};
+use tokio::task::yield_now;
+
+use super::{look, somebody};
+
+/// What is asked about each place.
+const ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::ReadMetadata];
+/// Places that are looked at.
+const PLACES_MAX: usize = 200;
+/// ACL policies that are looked at.
+const POLICIES_MAX: usize = 50;
+/// Folders of a mount that are looked at.
+const FOLDERS_MAX: usize = 32;
+/// Longest time for a comparison. Each decision may meet every rule, so the counts above do not bound the work.
+pub(super) const DURATION_MAX: Duration = Duration::from_secs(5);
+/// Stands for any secret in a folder.
+const ANY: &str = "any";
+
+/// What a change does.
+#[derive(Default)]
+pub(super) struct Effects {
+    /// `{subject, action, resource, why}` each.
+    pub(super) gains: Vec<Value>,
+    /// The same.
+    pub(super) loses: Vec<Value>,
+    /// Whether the caller is among those who lose, or the time ran out before that was known.
+    pub(super) loses_own: bool,
+    /// Whether the time ran out.
+    incomplete: bool,
+}
+
+impl Effects {
+    /// The warning for a comparison that is incomplete.
+    pub(super) fn warning(&self) -> Option<String> {
+        let seconds = DURATION_MAX.as_secs();
+        self.incomplete
+            .then(|| format!("the effects are incomplete: the comparison was stopped after {seconds} seconds"))
+    }
+}
+
+/// What the caller, and everybody with one of the ACL policies, gains and loses by the change from one set of rules to the other.
+/// They differ in the documents `names`; `texts` are the new ones. Yields to other requests after each step, and stops at
+/// `deadline`.
+///
+/// # Errors
+/// Sealed, or a row cannot be read.
+pub(super) async fn between(
+    context: &Context<'_>,
+    rules: (&Active, &Active),
+    names: &[&str],
+    texts: &[&str],
+    deadline: Instant,
+) -> Result<Effects, Refusal> {
+    let tables = context.worker.tables()?;
+    let mut effects = Effects::default();
+    let places = places(context, rules, names, texts).await?;
+    compare(context, rules, ("self", context.session()?), (&places, &ACTIONS), deadline, &mut effects).await?;
+    effects.loses_own = effects.incomplete || !effects.loses.is_empty();
+    let mut policies: Vec<&String> = tables.policies.keys().filter(|name| *name != "response-wrapping").collect();
+    policies.sort_unstable();
+    for name in policies.into_iter().take(POLICIES_MAX) {
+        if effects.incomplete {
+            break;
+        }
+        let subject = format!("policy:{name}");
+        let session = somebody::named(context, &subject)?;
+        compare(context, rules, (&subject, &session), (&places, &ACTIONS[..1]), deadline, &mut effects).await?;
+    }
+    Ok(effects)
+}
+
+/// Adds what one of them gains and loses.
+async fn compare(
+    context: &Context<'_>,
+    (before, after): (&Active, &Active),
+    (subject, session): (&str, &Session),
+    (places, actions): (&BTreeSet<String>, &[Action]),
+    deadline: Instant,
+    effects: &mut Effects,
+) -> Result<(), Refusal> {
+    let worker = context.worker;
+    let (rights, principal, tables) = (worker.rights(session)?, worker.principal(session)?, worker.tables()?);
+    for place in places {
+        for action in actions.iter().copied() {
+            yield_now().await;
+            if Instant::now() >= deadline {
+                effects.incomplete = true;
+                return Ok(());
+            }
+            let Some(secret) = secret(place) else { continue };
+            let question = Question::of_uri(&secret, action);
+            let ask = Ask { operation: question.acl.0, path: &question.acl.1, parameters: None, wrap_ttl: None };
+            let acl = rights.acl(&ask);
+            let under = |rules| {
+                let others =
+                    Others { worker, mounts: &tables.mounts, rules, principal: &principal, acl: rights.policies() };
+                others.consider(&acl, Some(context.request), &question)
+            };
+            let ((was, _), (is, decision)) = (under(before)?, under(after)?);
+            let (was, is) = (was == Outcome::Allowed, is == Outcome::Allowed);
+            if was == is {
+                continue;
+            }
+            let why: Vec<_> = decision.iter().flat_map(|decision| &decision.determining).map(|id| &**id).collect();
+            let effect =
+                json!({ "subject": subject, "action": action.name(), "resource": place, "why": why.join(", ") });
+            if is { effects.gains.push(effect) } else { effects.loses.push(effect) }
+        }
+    }
+    Ok(())
+}
+
+/// The URIs of all mounts, and those that the documents name.
+async fn places(
+    context: &Context<'_>,
+    (before, after): (&Active, &Active),
+    names: &[&str],
+    texts: &[&str],
+) -> Result<BTreeSet<String>, Refusal> {
+    let (tables, keys) = (context.worker.tables()?, context.keys()?);
+    let mounts = tables.mounts.iter().filter(|mount| mount.has_secrets());
+    let mut places = BTreeSet::new();
+    for mount in mounts {
+        let root = format!("{}://{}", mount.scheme(), mount.path);
+        // Rules may be about environments, which are the first folders. Their names are told to who may list them.
+        if mount.is_local()
+            && let Some(listing) = context.authorizer()?.try_authorize(mount, "", List::Folder)?
+        {
+            let names = SecretStore::list(&listing).await?;
+            for folder in names.iter().filter(|name| name.ends_with('/')).take(FOLDERS_MAX) {
+                let mut place = root.clone();
+                escape(folder, &mut place);
+                places.insert(place);
+            }
+        }
+        places.insert(root);
+    }
+    texts.iter().for_each(|text| add(&mut places, text));
+    for &name in names {
+        yield_now().await;
+        if let Some(document) = before.documents.get(name) {
+            add(&mut places, &rows::text(&mut look::seen(context, &keys), &document.place)?.document.text);
+        }
+        if let Some(rules) = after.documents.get(name).and_then(|document| document.rules.as_ref()) {
+            rules.readings().iter().for_each(|reading| add(&mut places, &reading.read_as));
+        }
+    }
+    Ok(places)
+}
+
+/// Adds the URIs in a text.
+fn add(places: &mut BTreeSet<String>, text: &str) {
+    let mut end = 0;
+    for (at, _) in text.match_indices("://") {
+        if places.len() >= PLACES_MAX {
+            return;
+        }
+        // Within the URI before: to search its end once more would take quadratic time.
+        if at < end {
+            continue;
+        }
+        let before = text.get(..at).unwrap_or_default();
+        let scheme = before.rfind(|c: char| !c.is_ascii_alphanumeric() && c != '+').map_or(0, |end| end + 1);
+        let rest = text.get(scheme..).unwrap_or_default();
+        let uri = rest.split(|c: char| c == '"' || c.is_whitespace()).next().unwrap_or_default();
+        end = scheme + uri.len();
+        places.insert(uri.trim_end_matches('*').to_owned());
+    }
+}
+
+/// A secret at a place; of a folder one that may not exist.
+fn secret(place: &str) -> Option<SecretUri> {
+    let text = if place.ends_with('/') { format!("{place}{ANY}") } else { place.to_owned() };
+    SecretUri::parse(&text, Form::Secret).ok()
+}

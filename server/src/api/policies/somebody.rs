@@ -1,0 +1,119 @@
+//! Whom a question about rights is about: a token, or one such as somebody would have.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::identity::Identity;
+use keyward_core::identity::subjects::{above, rows};
+use keyward_core::identity::token::{Origin, Session, Token, TokenKind};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::login::Holder;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::mounts::Mount;
+use keyward_model::{Id, Table};
+use keyward_policy::{Subject, sanitize_policies, template};
+
+use crate::api::input::invalid;
+
+const FORMS: &str = "`subject` must be \"self\", or `policy:`, `entity:`, `user:` or `group:` with a name, or `token:` with an accessor";
+const NOBODY: &str = "`subject` names nobody: there is none of this name";
+const SEVERAL: &str = "several log-in methods have this name: write `user:<mount>/<name>`";
+
+/// The token that the words mean.
+///
+/// # Errors
+/// They mean none; a row cannot be read.
+pub(in crate::api) fn named(context: &Context<'_>, words: &str) -> Result<Arc<Session>, Refusal> {
+    let worker = context.worker;
+    let (kind, name) = words.split_once(':').unwrap_or((words, ""));
+    let found = match kind {
+        "self" if name.is_empty() => Some(Arc::clone(context.session()?)),
+        // Also of one that does not exist: a token can be made with it, and has no rights.
+        "policy" if !name.is_empty() => Some(session(token(worker, vec![name.to_lowercase()]))),
+        "entity" => entity(worker, name)?.map(|id| session(Token { entity: Some(id), ..token(worker, Vec::new()) })),
+        "user" => user(worker, name)?,
+        "group" => group(worker, name)?,
+        "token" => worker.session_by_accessor(name)?,
+        _ => return Err(invalid(FORMS)),
+    };
+    found.ok_or_else(|| invalid(NOBODY))
+}
+
+/// The token that a log-in of a user or role would make now.
+pub(super) fn logged_in(worker: &Worker, mount: &Mount, holder: Holder) -> Result<Arc<Session>, Refusal> {
+    let keyring = worker.app.barrier.keyring()?;
+    let mut seen = rows::Seen { keyring: &keyring, reader: worker.reader() };
+    let entity = rows::entity_at(&mut seen, mount.id, &holder.alias)?;
+    let policies = sanitize_policies(&holder.settings.policies, !holder.settings.no_default_policy);
+    let login = Some(Origin { mount: mount.id, alias: holder.alias });
+    Ok(session(Token { entity, login, meta: Some(holder.metadata), ..token(worker, policies) }))
+}
+
+fn token(worker: &Worker, policies: Vec<String>) -> Token {
+    let barrier = &worker.app.barrier;
+    Token::new(TokenKind::Service, "", policies, barrier.now(), barrier.entropy())
+}
+
+/// It has no row: nobody can use it.
+fn session(token: Token) -> Arc<Session> {
+    Arc::new(Session::new([0; 32], token, Vec::new()))
+}
+
+fn entity(worker: &Worker, name: &str) -> Result<Option<Id>, Refusal> {
+    let keyring = worker.app.barrier.keyring()?;
+    let mut seen = rows::Seen { keyring: &keyring, reader: worker.reader() };
+    let found = match Id::from_uuid(name) {
+        Some(id) => rows::entity_now(&mut seen, id)?,
+        None => rows::entity_named(&mut seen, name)?,
+    };
+    Ok(found.map(|entity| entity.id))
+}
+
+fn user(worker: &Worker, name: &str) -> Result<Option<Arc<Session>>, Refusal> {
+    let (at, name) = name.rsplit_once('/').map_or((None, name), |(at, name)| (Some(at), name));
+    let tables = worker.tables()?;
+    let mut found = Vec::new();
+    for mount in tables.mounts.iter() {
+        let Some(holders) = Engine::of(mount).and_then(|engine| engine.holders) else { continue };
+        if at.is_none_or(|at| place(mount) == at)
+            && let Some(holder) = (holders.find)(worker, mount, name)?
+        {
+            found.push((mount, holder));
+        }
+    }
+    match found.pop() {
+        Some(_) if !found.is_empty() => Err(invalid(SEVERAL)),
+        Some((mount, holder)) => logged_in(worker, mount, holder).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Where a log-in method stands, as people write it.
+pub(super) fn place(mount: &Mount) -> &str {
+    mount.path.strip_prefix("auth/").unwrap_or(&mount.path).trim_end_matches('/')
+}
+
+/// A member of a group that is in no other one, but for those above it.
+fn group(worker: &Worker, name: &str) -> Result<Option<Arc<Session>>, Refusal> {
+    // Read first: a change that comes in between makes this old, never wrongly new.
+    let generation = worker.app.barrier.generations().of(Table::Subjects);
+    let keyring = worker.app.barrier.keyring()?;
+    let mut seen = rows::Seen { keyring: &keyring, reader: worker.reader() };
+    let Some(group) = rows::group_named(&mut seen, name)? else { return Ok(None) };
+    let mut ids = above::all(group.id, |of| Ok::<_, Refusal>(rows::belongings(&mut seen, of)?.groups))?;
+    ids.insert(group.id);
+    let (mut policies, mut groups) = (Vec::new(), Vec::new());
+    for id in ids {
+        let Some(group) = rows::group(&mut seen, id)? else { continue };
+        policies.extend(group.policies);
+        groups.push(template::Group { id: id.to_uuid(), name: group.name, metadata: group.metadata });
+    }
+    policies.sort_unstable();
+    policies.dedup();
+    let member = template::Entity { name: format!("group:{name}"), ..template::Entity::default() };
+    let identity = Identity { open: true, policies, subject: Subject { entity: Some(member), groups } };
+    let session = session(Token { entity: Some(group.id), ..token(worker, Vec::new()) });
+    session.identity.store(Some(Arc::new((generation, Arc::new(identity)))));
+    Ok(Some(session))
+}

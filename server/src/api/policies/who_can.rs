@@ -1,0 +1,294 @@
+//! `who-can`: everybody who may do something with a secret, by what, and with how many tokens at the moment.
+//!
+//! All tokens are looked at, a few at a time, so that other requests go on meanwhile. What is kept of them is a page of the
+//! answer, and decisions that are alike.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use keyward_core::audit::denial::Outcome;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::identity::Identity;
+use keyward_core::identity::token;
+use keyward_core::identity::token::{Session, Token, TokenKind};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::request::question::Question;
+use keyward_core::tables::policies;
+use keyward_model::{Id, Table, Timestamp};
+use keyward_policy::{Acl, Ask, Subject};
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+use tokio::task::yield_now;
+
+use super::explain::{action, question, uri};
+use super::{may_look, somebody};
+use crate::api::input;
+use crate::api::input::Members;
+
+/// Lines on a page.
+const PAGE: usize = 1000;
+/// Tokens that are read at a time.
+const TOKENS_READ_MAX: usize = 32;
+/// Decisions between two moments in which others have their turn.
+const DECIDED_MAX: usize = 16;
+/// Decisions and identities that are kept, of each.
+const KEPT_MAX: usize = 10_000;
+
+/// A line of the answer.
+struct Line {
+    subject: String,
+    by: String,
+    rule: Option<String>,
+    tokens: Option<u64>,
+}
+
+/// By what somebody may: the ACL policy, and the pattern of its rule, which `root` does not have.
+type By = Option<(String, Option<String>)>;
+
+/// The names of a token's policies and, where they matter, its entity and the mount and metadata of its login.
+type DecisionKey = (Vec<String>, Option<Id>, Option<(Id, BTreeMap<String, String>)>);
+
+/// The search for one answer.
+struct Search<'a> {
+    context: &'a Context<'a>,
+    question: Question<'a>,
+    /// The last line of the page before.
+    after: Option<String>,
+    /// The lines of this page and the first one of the next, in order.
+    lines: BTreeMap<String, Line>,
+    /// Decisions that are already made.
+    decided: HashMap<DecisionKey, By>,
+    /// What entities give to their tokens.
+    identities: HashMap<Id, Arc<Identity>>,
+    /// Policies that somebody has.
+    held: BTreeSet<String>,
+    /// Decisions since others had their turn.
+    busy: usize,
+}
+
+/// `POST /v1/policies/who-can`.
+pub(super) async fn who_can(context: &Context<'_>) -> Result<Answer, Refusal> {
+    may_look(context)?;
+    let body = Members::of(context.params.body(), &["action", "uri", "resource", "purpose", "after"])?;
+    let (uri, action, purpose) = (uri(context, body)?, action(body)?, input::purpose(body)?);
+    let after = body.text("after", "`after` must be the `next` of the page before")?.map(Cow::into_owned);
+    let mut search = Search {
+        context,
+        question: Question { purpose: purpose.as_deref(), ..question(&uri, action) },
+        after,
+        lines: BTreeMap::new(),
+        decided: HashMap::new(),
+        identities: HashMap::new(),
+        held: BTreeSet::new(),
+        busy: 0,
+    };
+    search.tokens().await?;
+    search.holders().await?;
+    search.policies().await?;
+    search.rules()?;
+    Ok(Answer::bare(200, &search.told()))
+}
+
+impl Search<'_> {
+    /// Everybody who has a token.
+    async fn tokens(&mut self) -> Result<(), Refusal> {
+        let worker = self.context.worker;
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let (keys, now) = (self.context.keys()?, worker.app.barrier.judged_at());
+            let page = worker.reader().scan(Table::Tokens, after.as_deref(), TOKENS_READ_MAX).map_err(storage)?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after = Some(last.key.clone());
+            for row in page {
+                let token = token::decode(&open(&keys, Table::Tokens, &row)?)?;
+                if token.kind == TokenKind::Service && token.uses >= 0 && !token.is_expired(now) {
+                    self.add(&token, 1, now).await?;
+                }
+            }
+            self.rest().await;
+        }
+    }
+
+    /// Users and roles that could log in, with or without tokens.
+    async fn holders(&mut self) -> Result<(), Refusal> {
+        let worker = self.context.worker;
+        let tables = worker.tables()?;
+        for mount in tables.mounts.iter() {
+            let Some(holders) = Engine::of(mount).and_then(|engine| engine.holders) else { continue };
+            for (at, name) in (holders.names)(worker, mount)?.into_iter().enumerate() {
+                if at % TOKENS_READ_MAX == TOKENS_READ_MAX - 1 {
+                    self.rest().await;
+                }
+                let Some(holder) = (holders.find)(worker, mount, &name)? else { continue };
+                let mut token = somebody::logged_in(worker, mount, holder)?.token.clone();
+                token.meta.get_or_insert_default().insert("username".to_owned(), name);
+                self.add(&token, 0, worker.app.barrier.judged_at()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Policies that nobody has, and that permit it.
+    async fn policies(&mut self) -> Result<(), Refusal> {
+        let worker = self.context.worker;
+        let tables = worker.tables()?;
+        for name in tables.policies.keys().filter(|name| *name != "response-wrapping") {
+            if !self.held.contains(name) {
+                let token =
+                    Token::new(TokenKind::Service, "", vec![name.clone()], Timestamp(0), worker.app.barrier.entropy());
+                self.add(&token, 0, worker.app.barrier.judged_at()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Rules that permit it, under whatever conditions.
+    fn rules(&mut self) -> Result<(), Refusal> {
+        let found = self.context.worker.permits(&self.question)?;
+        for (id, subject) in found {
+            self.put(3, Line { subject, by: format!("rule {id}"), rule: None, tokens: None });
+        }
+        Ok(())
+    }
+
+    /// Adds tokens such as this one, if they may.
+    async fn add(&mut self, token: &Token, count: u64, now: Timestamp) -> Result<(), Refusal> {
+        let identity = token.entity.map(|id| self.identity(id)).transpose()?;
+        if identity.as_ref().is_some_and(|identity| !identity.open) {
+            return Ok(());
+        }
+        let given = identity.iter().flat_map(|identity| &identity.policies);
+        let names: BTreeSet<&String> = token.policies.iter().chain(given).collect();
+        let names: Vec<String> = names.into_iter().cloned().collect();
+        for name in &names {
+            if !self.held.contains(name) {
+                self.held.insert(name.clone());
+            }
+        }
+        let tables = self.context.worker.tables()?;
+        let is_templated = |name: &String| tables.policies.get(name).is_some_and(|policy| policy.is_templated());
+        let has_templates = names.iter().any(is_templated);
+        let of_entity = token.entity.filter(|_| tables.guarded || has_templates);
+        let login = token.login.as_ref().filter(|_| has_templates);
+        let key = (names, of_entity, login.map(|login| (login.mount, token.meta.clone().unwrap_or_default())));
+        let by = match self.decided.get(&key) {
+            Some(by) => by.clone(),
+            None => {
+                let by = self.decide(token, &key.0, identity.as_deref(), now)?;
+                if self.decided.len() >= KEPT_MAX {
+                    self.decided.clear();
+                }
+                self.decided.insert(key, by.clone());
+                self.busy += 1;
+                if self.busy >= DECIDED_MAX {
+                    self.rest().await;
+                }
+                by
+            }
+        };
+        let Some((policy, rule)) = by else { return Ok(()) };
+        let (rank, subject) = self.subject(token, &policy, identity.as_deref())?;
+        self.put(rank, Line { subject, by: format!("ACL policy {policy}"), rule, tokens: Some(count) });
+        Ok(())
+    }
+
+    /// Whether somebody with these policies may, and by which.
+    fn decide(
+        &self,
+        token: &Token,
+        names: &[String],
+        identity: Option<&Identity>,
+        now: Timestamp,
+    ) -> Result<By, Refusal> {
+        let (worker, tables) = (self.context.worker, self.context.worker.tables()?);
+        let subject = identity.cloned().map_or_else(Subject::default, |mut identity| {
+            identity.use_login_metadata(&tables.mounts, token);
+            identity.subject
+        });
+        let compile = |names: &[&str]| policies::compile(&tables.policies, names, &subject, now);
+        let (operation, path) = (self.question.acl.0, &*self.question.acl.1);
+        let ask = Ask { operation, path, parameters: Some(&self.question), wrap_ttl: None };
+        let all: Vec<&str> = names.iter().map(String::as_str).collect();
+        let acl = compile(&all);
+        if !acl.decide(&ask).allowed {
+            return Ok(None);
+        }
+        if tables.guarded {
+            let session = Session::new([0; 32], token.clone(), Vec::new());
+            if worker.consider(&session, &self.question)? != Outcome::Allowed {
+                return Ok(None);
+            }
+        }
+        let rule = acl.deciding(operation, path).map(|rule| rule.path);
+        let gives =
+            |alone: &Acl| alone.decide(&ask).allowed && alone.deciding(operation, path).map(|rule| rule.path) == rule;
+        let policy = all.iter().find(|name| gives(&compile(&[**name])));
+        Ok(policy.map(|name| ((*name).to_owned(), rule)))
+    }
+
+    /// What those are called who have a token such as this one, and where they stand in the answer.
+    fn subject(&self, token: &Token, policy: &str, identity: Option<&Identity>) -> Result<(u8, String), Refusal> {
+        if let Some(login) = &token.login {
+            let tables = self.context.worker.tables()?;
+            let mount = tables.mounts.iter().find(|mount| mount.id == login.mount);
+            let known = token.meta.as_ref();
+            let name = known
+                .and_then(|meta| ["role_name", "role", "cert_name", "username"].iter().find_map(|key| meta.get(*key)))
+                .unwrap_or(&login.alias);
+            let noun = mount.and_then(|mount| Engine::of(mount)?.holders).map_or("login", |holders| holders.noun);
+            let place = mount.map_or("former", |mount| somebody::place(mount));
+            return Ok((1, format!("{place} {noun} {name}")));
+        }
+        let entity = identity.and_then(|identity| identity.subject.entity.as_ref());
+        Ok(entity.map_or_else(|| (0, format!("policy:{policy}")), |entity| (2, format!("entity:{}", entity.name))))
+    }
+
+    /// Adds a line, or its tokens to the one that is there. Of those beyond the page only the first is kept: whatever is pushed
+    /// out has enough before it, and more come.
+    fn put(&mut self, rank: u8, line: Line) {
+        let key = format!("{rank}{}\n{}\n{}", line.subject, line.by, line.rule.as_deref().unwrap_or_default());
+        if self.after.as_ref().is_some_and(|after| key <= *after) {
+            return;
+        }
+        if let Some(known) = self.lines.get_mut(&key) {
+            known.tokens = known.tokens.zip(line.tokens).map(|(one, other)| one + other);
+            return;
+        }
+        self.lines.insert(key, line);
+        if self.lines.len() > PAGE + 1 {
+            self.lines.pop_last();
+        }
+    }
+
+    fn identity(&mut self, entity: Id) -> Result<Arc<Identity>, Refusal> {
+        if let Some(known) = self.identities.get(&entity) {
+            return Ok(Arc::clone(known));
+        }
+        let found = Arc::new(self.context.worker.identity_of(entity)?);
+        if self.identities.len() >= KEPT_MAX {
+            self.identities.clear();
+        }
+        self.identities.insert(entity, Arc::clone(&found));
+        Ok(found)
+    }
+
+    /// Lets others have their turn.
+    async fn rest(&mut self) {
+        self.busy = 0;
+        yield_now().await;
+    }
+
+    fn told(mut self) -> Value {
+        let more = self.lines.len() > PAGE;
+        if more {
+            self.lines.pop_last();
+        }
+        let next = self.lines.last_key_value().filter(|_| more).map(|(key, _)| key.clone());
+        let line = |Line { subject, by, rule, tokens }| json!({ "subject": subject, "by": by, "rule": rule, "tokens": tokens });
+        json!({ "who": self.lines.into_values().map(line).collect::<Vec<_>>(), "next": next })
+    }
+}

@@ -1,0 +1,75 @@
+//! `/api`: typed APIs, made with axum, and their OpenAPI text, which is made from the same code.
+
+#[expect(unused_qualifications, reason = "the macro that describes a handler writes whole names")]
+mod secrets;
+
+use std::sync::LazyLock;
+
+use axum::routing::get;
+use serde_json::Value;
+use utoipa::openapi::security::{ApiKey, ApiKeyValue, Http, HttpAuthScheme, SecurityScheme};
+use utoipa::{Modify, OpenApi};
+use utoipa_axum::router::OpenApiRouter;
+
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::router::Router;
+use keyward_core::pipeline::router::Stop;
+
+/// The API, as the server knows it.
+pub static ROUTER: Router = Router { at: "/api/", routes: || API.0.clone() };
+
+/// The routes, and the text about them.
+static API: LazyLock<(axum::Router, String)> = LazyLock::new(|| {
+    let api = OpenApiRouter::with_openapi(Described::openapi()).nest("/api/secrets", secrets::routes());
+    let (routes, described) = api.split_for_parts();
+    // Sorted, so that the text is the same whatever was built with it.
+    let described = serde_json::to_value(&described).map(sorted).unwrap_or_default();
+    let text = serde_json::to_string_pretty(&described).unwrap_or_default() + "\n";
+    let routes = routes
+        .route("/api/openapi.json", get(async || ([("content-type", "application/json")], API.1.as_str())))
+        .fallback(async || Stop::from(Refusal::Absent))
+        .method_not_allowed_fallback(async || Stop::from(Refusal::Problem(Problem::METHOD_NOT_ALLOWED)));
+    (routes, text)
+});
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Keyward",
+        version = "1",
+        description = "Secrets by their URI, whoever keeps them. Errors are problem documents (RFC 9457).",
+        license(name = "Apache-2.0", identifier = "Apache-2.0")
+    ),
+    modifiers(&Tokens),
+    security(("token" = []), ("bearer" = [])),
+    servers((url = "https://127.0.0.1:8200")),
+)]
+struct Described;
+
+/// How a token is presented.
+struct Tokens;
+
+impl Modify for Tokens {
+    fn modify(&self, api: &mut utoipa::openapi::OpenApi) {
+        let components = api.components.get_or_insert_default();
+        let token = SecurityScheme::ApiKey(ApiKey::Header(ApiKeyValue::new("X-Vault-Token")));
+        components.add_security_scheme("token", token);
+        components.add_security_scheme("bearer", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
+    }
+}
+
+fn sorted(value: Value) -> Value {
+    match value {
+        Value::Object(members) => {
+            let mut members: Vec<_> = members.into_iter().map(|(name, value)| (name, sorted(value))).collect();
+            members.sort_by(|(one, _), (other, _)| one.cmp(other));
+            Value::Object(members.into_iter().collect())
+        }
+        Value::Array(items) => items.into_iter().map(sorted).collect(),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests;

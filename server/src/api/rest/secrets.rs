@@ -1,0 +1,317 @@
+//! `/api/secrets`: each route is a request below `/v1`.
+
+mod known;
+
+mod several;
+
+use http::Method;
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::{Form, Selector, unescape};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::router::Answered;
+use keyward_core::pipeline::router::Ask;
+use keyward_core::pipeline::router::Door;
+use keyward_core::pipeline::router::Json;
+use keyward_core::pipeline::router::Query;
+use keyward_core::pipeline::router::Stop;
+
+/// All routes.
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(write, delete, yaml))
+        .routes(routes!(value))
+        .routes(routes!(undelete))
+        .routes(routes!(destroy_versions))
+        .routes(routes!(events))
+        .merge(known::routes())
+        .merge(several::routes())
+}
+
+/// Why a request was refused (RFC 9457).
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+struct Refused {
+    /// `urn:keyward:error:<code>`
+    r#type: String,
+    title: String,
+    status: u16,
+    /// Stable: one of the codes in the reference.
+    code: String,
+    request_id: String,
+    /// Whether the same request may succeed later.
+    retryable: bool,
+}
+
+/// A secret.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Named {
+    /// Its URI, without key and version.
+    #[param(example = "keyward+kv2://secret/prod/app/db")]
+    uri: String,
+}
+
+/// A value.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Wanted {
+    /// The URI of the secret; it may name a key, and a version or an alias.
+    #[param(example = "keyward+kv2://secret/prod/app/db#password")]
+    uri: String,
+    /// The version; without one, the current.
+    version: Option<u32>,
+    /// What the value is for.
+    purpose: Option<String>,
+}
+
+/// The value of a version.
+#[derive(Deserialize, ToSchema)]
+#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+struct Secret {
+    /// As it was asked for.
+    uri: String,
+    /// Absent where another store keeps the secret.
+    #[serde(rename = "secretId")]
+    secret_id: Option<String>,
+    version: Option<u64>,
+    status: Option<String>,
+    created: Option<String>,
+    /// The alias that named the version.
+    alias: Option<String>,
+    decision_id: Option<String>,
+    /// What remains of the grant that was used.
+    #[schema(value_type = Option<Object>)]
+    grant: Option<Value>,
+    /// The value, or the one key that the URI names.
+    #[schema(value_type = Object)]
+    data: Value,
+}
+
+/// Reads a value.
+#[utoipa::path(
+    get,
+    path = "/value",
+    params(Wanted),
+    responses(
+        (status = 200, description = "The value", body = Secret),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn value(door: Door, Query(wanted): Query<Wanted>) -> Result<Answered, Stop> {
+    let mut uri = wanted.uri;
+    if let Some(version) = wanted.version {
+        if uri.contains('?') {
+            return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT).into());
+        }
+        uri.push_str(&format!("?version={version}"));
+    }
+    let mut body = json!({ "uri": uri });
+    if let Some(purpose) = wanted.purpose {
+        body["purpose"] = json!(purpose);
+    }
+    door.ask(Ask::new(Method::POST, "secrets/read").with(body)).await
+}
+
+/// Reads a value that stands in a YAML file, for development. Others are at `/value`.
+#[utoipa::path(
+    get,
+    path = "/",
+    params(Wanted),
+    responses(
+        (status = 200, description = "The value", body = Secret),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn yaml(door: Door, query: Query<Wanted>) -> Result<Answered, Stop> {
+    if query.0.uri.starts_with("yaml://") { value(door, query).await } else { Err(Refusal::Absent.into()) }
+}
+
+/// What to write.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Write {
+    /// The URI of the secret. With a key, only that is changed.
+    #[schema(example = "keyward+kv2://secret/prod/app/db")]
+    uri: String,
+    /// The whole value: an object, or a text, which gets the key `value`. Or the value of the key that the URI names.
+    value: Value,
+    /// The version that is the current one, 0 if there is none; otherwise nothing is written.
+    expected_version: Option<u32>,
+}
+
+/// A version that was written.
+#[derive(Serialize, ToSchema)]
+struct Written {
+    uri: String,
+    version: u64,
+    created: String,
+}
+
+/// Writes a new version of a secret.
+#[utoipa::path(
+    post,
+    path = "/",
+    request_body = Write,
+    responses(
+        (status = 200, description = "The version that was written", body = Written),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Written>, Stop> {
+    let uri = SecretUri::parse(&write.uri, Form::Secret)?;
+    if uri.selector().is_some() {
+        return Err(
+            Refusal::explained(Problem::INVALID_FIELD, "a write makes a new version: the URI names none").into()
+        );
+    }
+    let (method, data) = match uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned())) {
+        Some(key) => (Method::PATCH, json!({ key: write.value })),
+        None if write.value.is_object() => (Method::POST, write.value),
+        None if write.value.is_string() => (Method::POST, json!({ "value": write.value })),
+        None => {
+            return Err(Refusal::explained(
+                Problem::INVALID_FIELD,
+                "`value` must be an object or a text where the URI names no key",
+            )
+            .into());
+        }
+    };
+    let mut body = json!({ "data": data });
+    if let Some(version) = write.expected_version {
+        body["options"] = json!({ "cas": version });
+    }
+    let answer = door.ask(Ask::about(method, "data", &uri).with(body)).await?.json()?;
+    let (version, created) = (&answer["data"]["version"], &answer["data"]["created_time"]);
+    Ok(axum::Json(Written {
+        uri: uri.to_string(),
+        version: version.as_u64().unwrap_or_default(),
+        created: created.as_str().unwrap_or_default().to_owned(),
+    }))
+}
+
+/// What to delete.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Delete {
+    /// The URI of the secret, without key and version.
+    uri: String,
+    /// Removes the secret with all its versions, for good.
+    #[serde(default)]
+    destroy: bool,
+}
+
+/// Deletes the current version, which can be undone; or destroys the secret.
+#[utoipa::path(
+    delete,
+    path = "/",
+    params(Delete),
+    responses(
+        (status = 204, description = "Deleted, if it was there"),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn delete(door: Door, Query(delete): Query<Delete>) -> Result<Answered, Stop> {
+    let family = if delete.destroy { "metadata" } else { "data" };
+    door.ask(Ask::about(Method::DELETE, family, &whole(&delete.uri)?)).await
+}
+
+/// Versions of a secret.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Versions {
+    /// The URI of the secret, without key and version.
+    uri: String,
+    /// Their numbers.
+    #[schema(min_items = 1, max_items = 100)]
+    versions: Vec<u32>,
+}
+
+/// Restores deleted versions.
+#[utoipa::path(
+    post,
+    path = "/undelete",
+    request_body = Versions,
+    responses(
+        (status = 204, description = "Restored"),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn undelete(door: Door, Json(versions): Json<Versions>) -> Result<Answered, Stop> {
+    of_versions(&door, "undelete", &versions).await
+}
+
+/// Destroys versions for good.
+#[utoipa::path(
+    post,
+    path = "/destroy-versions",
+    request_body = Versions,
+    responses(
+        (status = 204, description = "Destroyed"),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn destroy_versions(door: Door, Json(versions): Json<Versions>) -> Result<Answered, Stop> {
+    of_versions(&door, "destroy", &versions).await
+}
+
+async fn of_versions(door: &Door, family: &str, versions: &Versions) -> Result<Answered, Stop> {
+    if !(1..=VERSIONS_MAX).contains(&versions.versions.len()) {
+        return Err(Refusal::explained(Problem::INVALID_FIELD, "`versions` has 1 to 100 numbers").into());
+    }
+    let body = json!({ "versions": versions.versions });
+    door.ask(Ask::about(Method::POST, family, &whole(&versions.uri)?).with(body)).await
+}
+
+const VERSIONS_MAX: usize = 100;
+
+/// What to watch.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Watch {
+    /// The URI of a folder, with a slash at its end, or of a secret.
+    prefix: Option<String>,
+    /// Types of events, with commas between.
+    types: Option<String>,
+}
+
+/// Sends changes as they happen, as server-sent events. `Last-Event-ID` continues after an event.
+#[utoipa::path(
+    get,
+    path = "/events",
+    params(Watch),
+    responses(
+        (status = 200, description = "A stream that goes on", body = String, content_type = "text/event-stream"),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn events(Query(watch): Query<Watch>) -> Stop {
+    let pairs = [("prefix", watch.prefix), ("types", watch.types)];
+    let pairs = pairs.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded(&value?))));
+    let query = pairs.collect::<Vec<_>>().join("&");
+    Stop::Pass(Box::new(Ask::new(Method::GET, format!("events?{query}").trim_end_matches('?'))))
+}
+
+fn encoded(text: &str) -> String {
+    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// A secret as a whole.
+fn whole(text: &str) -> Result<SecretUri, Refusal> {
+    let uri = SecretUri::parse(text, Form::Secret)?;
+    match (uri.key(), uri.selector()) {
+        (Some(_), _) => Err(Refusal::Problem(Problem::ILLEGAL_FRAGMENT)),
+        (None, Some(Selector::Version(_) | Selector::Alias(_))) => Err(Refusal::Problem(Problem::AMBIGUOUS_QUERY)),
+        (None, None) => Ok(uri),
+    }
+}

@@ -1,0 +1,240 @@
+//! What is known of secrets but their values, and how they are found.
+
+use std::collections::BTreeMap;
+
+use http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::{Named, Refused, whole};
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::router::Answered;
+use keyward_core::pipeline::router::Ask;
+use keyward_core::pipeline::router::Door;
+use keyward_core::pipeline::router::Json;
+use keyward_core::pipeline::router::Query;
+use keyward_core::pipeline::router::Stop;
+
+/// All routes.
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(metadata))
+        .routes(routes!(detail))
+        .routes(routes!(versions))
+        .routes(routes!(keys))
+        .routes(routes!(own))
+        .routes(routes!(search))
+}
+
+/// What is known of a secret but its values.
+#[derive(Serialize, ToSchema)]
+struct Metadata {
+    uri: String,
+    /// The current version; 0 if there is none.
+    current_version: u64,
+    created: Option<String>,
+    updated: Option<String>,
+    /// Labels.
+    labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    versions: Option<Vec<Version>>,
+}
+
+/// What is known of a version.
+#[derive(Serialize, ToSchema)]
+struct Version {
+    version: u64,
+    created: Option<String>,
+    /// When it was deleted, or is to be.
+    deleted: Option<String>,
+    destroyed: bool,
+}
+
+/// Shows what is known of a secret.
+#[utoipa::path(
+    get,
+    path = "/metadata",
+    params(Named),
+    responses(
+        (status = 200, description = "What is known", body = Metadata),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn metadata(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Metadata>, Stop> {
+    Ok(axum::Json(Metadata { versions: None, ..known(&door, &named.uri).await? }))
+}
+
+/// The same with its versions.
+#[utoipa::path(
+    get,
+    path = "/metadata/detail",
+    params(Named),
+    responses(
+        (status = 200, description = "What is known", body = Metadata),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn detail(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Metadata>, Stop> {
+    Ok(axum::Json(known(&door, &named.uri).await?))
+}
+
+/// Lists the versions of a secret, the oldest first.
+#[utoipa::path(
+    get,
+    path = "/versions",
+    params(Named),
+    responses(
+        (status = 200, description = "The versions", body = [Version]),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn versions(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Vec<Version>>, Stop> {
+    Ok(axum::Json(known(&door, &named.uri).await?.versions.unwrap_or_default()))
+}
+
+async fn known(door: &Door, uri: &str) -> Result<Metadata, Stop> {
+    let uri = whole(uri)?;
+    let answer = door.ask(Ask::about(Method::GET, "metadata", &uri)).await?.json()?;
+    let data = &answer["data"];
+    let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    let versions = data["versions"].as_object().into_iter().flatten().filter_map(|(number, version)| {
+        Some(Version {
+            version: number.parse().ok()?,
+            created: text(&version["created_time"]),
+            deleted: text(&version["deletion_time"]),
+            destroyed: version["destroyed"].as_bool().unwrap_or_default(),
+        })
+    });
+    let mut versions: Vec<_> = versions.collect();
+    versions.sort_by_key(|version| version.version);
+    let labels = data["custom_metadata"].as_object().into_iter().flatten();
+    Ok(Metadata {
+        uri: uri.to_string(),
+        current_version: data["current_version"].as_u64().unwrap_or_default(),
+        created: text(&data["created_time"]),
+        updated: text(&data["updated_time"]),
+        labels: labels.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect(),
+        versions: Some(versions),
+    })
+}
+
+/// The names in a value.
+#[derive(Serialize, ToSchema)]
+struct Keys {
+    uri: String,
+    version: u64,
+    keys: Vec<String>,
+}
+
+/// Lists the keys of the current version, without their values.
+#[utoipa::path(
+    get,
+    path = "/keys",
+    params(Named),
+    responses(
+        (status = 200, description = "The keys", body = Keys),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn keys(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Keys>, Stop> {
+    let uri = whole(&named.uri)?;
+    let ask = Ask::about(Method::GET, "subkeys", &uri);
+    let answer = door.ask(Ask { target: format!("{}?depth=1", ask.target), ..ask }).await?.json()?;
+    Ok(axum::Json(Keys {
+        uri: uri.to_string(),
+        version: answer["data"]["metadata"]["version"].as_u64().unwrap_or_default(),
+        keys: answer["data"]["subkeys"].as_object().into_iter().flatten().map(|(name, _)| name.clone()).collect(),
+    }))
+}
+
+/// Whose a secret is.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Owner {
+    /// The URI of the secret, without key and version.
+    uri: String,
+    /// The team.
+    owner: String,
+}
+
+/// Says to which team a secret belongs.
+#[utoipa::path(
+    post,
+    path = "/metadata/owner",
+    request_body = Owner,
+    responses(
+        (status = 200, description = "What rules know of the secret", body = Object),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn own(door: Door, Json(owner): Json<Owner>) -> Result<Answered, Stop> {
+    door.ask(Ask::new(Method::POST, "secrets/owner").with(json!({ "uri": owner.uri, "ownerTeam": owner.owner }))).await
+}
+
+/// What to look for. All that is given must hold.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Search {
+    /// The URI of a folder, with a slash at its end.
+    prefix: Option<String>,
+    /// A part of the path.
+    name: Option<String>,
+    /// A label and its value, as `team=payments`.
+    label: Option<String>,
+    /// Secrets on a page: 1 to 1000.
+    limit: Option<u16>,
+    /// The `next` of the page before.
+    after: Option<String>,
+}
+
+/// Secrets that were found.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+struct Found {
+    secrets: Vec<Place>,
+    /// Where the next page begins, if there is more.
+    next: Option<String>,
+}
+
+/// A secret that was found.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+struct Place {
+    path: String,
+    /// Absent if no URI covers the path.
+    uri: Option<String>,
+}
+
+/// Finds secrets by their name and labels.
+#[utoipa::path(
+    get,
+    path = "/search",
+    params(Search),
+    responses(
+        (status = 200, description = "A page of secrets", body = Found),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn search(door: Door, Query(search): Query<Search>) -> Result<Answered, Stop> {
+    let mut body = json!({});
+    let members = [("prefix", search.prefix), ("name", search.name), ("after", search.after)];
+    for (name, text) in members {
+        if let Some(text) = text {
+            body[name] = json!(text);
+        }
+    }
+    if let Some(limit) = search.limit {
+        body["limit"] = json!(limit);
+    }
+    if let Some(label) = search.label {
+        const WHY: &str = "`label` must be a name and a value, as team=payments";
+        let (name, value) = label.split_once('=').ok_or_else(|| Refusal::explained(Problem::INVALID_FIELD, WHY))?;
+        body["label"] = json!({ name: value });
+    }
+    door.ask(Ask::new(Method::POST, "secrets/search").with(body)).await
+}

@@ -1,0 +1,129 @@
+//! Several operations in one request, and secrets that come to another place.
+
+use http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::Refused;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::router::Answered;
+use keyward_core::pipeline::router::Ask;
+use keyward_core::pipeline::router::Door;
+use keyward_core::pipeline::router::Json;
+use keyward_core::pipeline::router::Stop;
+
+/// All routes.
+pub(super) fn routes() -> OpenApiRouter {
+    OpenApiRouter::new().routes(routes!(bulk)).routes(routes!(copy)).routes(routes!(r#move))
+}
+
+/// Several operations.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Bulk {
+    /// Each has an `op` (`set`, `delete`, `undelete`, `destroy`, `read_metadata`, `copy`, `move`) and its members.
+    #[schema(min_items = 1, max_items = 200, value_type = Vec<Object>)]
+    operations: Vec<Value>,
+    /// Does the others where one is refused or fails.
+    #[serde(default)]
+    continue_on_error: bool,
+    /// Does all in one step, or nothing.
+    #[serde(default)]
+    atomic: bool,
+    /// The purpose, for rules and the audit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purpose: Option<String>,
+}
+
+/// What became of them, in order.
+#[derive(ToSchema)]
+#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+struct Results {
+    #[schema(value_type = Vec<Object>)]
+    results: Vec<Value>,
+}
+
+/// Does several operations. Each is decided before the first one is done.
+#[utoipa::path(
+    post,
+    path = "/bulk",
+    request_body = Bulk,
+    responses(
+        (status = 200, description = "What became of each", body = Results),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn bulk(door: Door, Json(bulk): Json<Bulk>) -> Result<Answered, Stop> {
+    door.ask(Ask::new(Method::POST, "bulk").with(json!(bulk))).await
+}
+
+/// What to copy or move.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Copy {
+    /// The URI of the source. It may name a version.
+    from: String,
+    /// The URI of the destination.
+    to: String,
+    /// The version that the destination has; 0, the default, if there must be none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expected_version: Option<u32>,
+    /// The purpose, for rules and the audit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purpose: Option<String>,
+}
+
+/// A secret at its new place.
+#[derive(Serialize, ToSchema)]
+struct Copied {
+    to: String,
+    /// The version that was written; absent if the destination had the value already.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+}
+
+/// Copies the value of a secret, which the caller does not see.
+#[utoipa::path(
+    post,
+    path = "/copy",
+    request_body = Copy,
+    responses(
+        (status = 200, description = "Copied", body = Copied),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn copy(door: Door, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>, Stop> {
+    place(&door, "copy", copy).await
+}
+
+/// Copies a secret with all its versions, and deletes the source.
+#[utoipa::path(
+    post,
+    path = "/move",
+    request_body = Copy,
+    responses(
+        (status = 200, description = "Moved", body = Copied),
+        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+    )
+)]
+async fn r#move(door: Door, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>, Stop> {
+    place(&door, "move", copy).await
+}
+
+async fn place(door: &Door, name: &str, mut copy: Copy) -> Result<axum::Json<Copied>, Stop> {
+    let purpose = copy.purpose.take();
+    let mut operation = json!(copy);
+    operation["op"] = json!(name);
+    let bulk = Bulk { operations: vec![operation], continue_on_error: false, atomic: false, purpose };
+    let ask = Ask::new(Method::POST, "bulk").with(json!(bulk));
+    let result = door.ask(ask).await?.json()?["results"][0].take();
+    if result["status"] == "done" {
+        return Ok(axum::Json(Copied { to: copy.to, version: result["version"].as_u64() }));
+    }
+    let problem = Problem::ANSWERED.iter().find(|problem| result["code"] == problem.code);
+    Err(Stop::Failed(Refusal::Problem(*problem.unwrap_or(&Problem::INTERNAL))))
+}

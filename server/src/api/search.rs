@@ -1,0 +1,118 @@
+//! `/v1/secrets/search`: secrets by a part of their name and by labels. A request looks at a bounded number of them and says where
+//! the next one goes on.
+
+mod input;
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use keyward_core::audit::references;
+use keyward_core::authorization::secret::{Authorizer, List};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Told};
+use keyward_core::tables::mounts::Mount;
+use keyward_model::event::{EventKind, EventOutcome};
+use keyward_model::secret_uri::{Form, SecretUri, escape};
+use keyward_policy::Operation;
+use keyward_secrets::store::{SearchPage, SearchPosition, SecretStore};
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+
+use self::input::Search;
+use crate::api::input::{Members, Query};
+
+/// Below `secrets`.
+pub const ENDPOINT: Endpoint = Endpoint {
+    name: "native.search",
+    at: "search",
+    verbs: &[Operation::Update],
+    guard: Guard::Own,
+    told: Told::new(EventKind::Listed, "list", "kv2"),
+    first_secret: Some(input::first_secret),
+    act: Act::Later(|context, _| Box::pin(search(context))),
+    ..Endpoint::READ
+};
+
+async fn search(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let authorizer = context.authorizer()?;
+    Query::read(&context.request.query, &[])?;
+    let (keys, tables) = (context.keys()?, context.worker.tables()?);
+    let search = Search::read(&keys, Members::of(context.params.body(), &input::KNOWN)?)?;
+    let mounts: Vec<_> = tables.mounts.iter().filter(|mount| mount.has_uris() && search.is_in(mount)).collect();
+    if let Some(prefix) = &search.prefix {
+        context.note(|facts| facts.tell_secret(references::of_uri(&keys, &prefix.to_string())));
+        // For a caller without any right there, a missing mount looks like an empty one.
+        if !tables.mounts.iter().any(|mount| search.is_in(mount))
+            && authorizer.rights()?.reach(&format!("{}/", prefix.mount()))
+        {
+            return Err(Refusal::Problem(Problem::TENANT_MOUNT_MISMATCH));
+        }
+    }
+    let mut page = SearchPage { secrets: Vec::new(), limit: search.limit };
+    let (mut after, mut next, mut unavailable) = (search.after.clone(), None, Vec::new());
+    for mount in mounts {
+        let position = match &after {
+            Some(position) if position.mount > mount.path => continue,
+            Some(position) if position.mount == mount.path => after.take(),
+            _ => None,
+        };
+        let start = || SearchPosition { mount: mount.path.clone(), folder: search.query.folder.clone(), name: None };
+        if mount.readable().is_err() {
+            unavailable.extend(may_know(authorizer, mount)?.then_some(&mount.path));
+            continue;
+        }
+        if search.prefix.is_none() {
+            record_mount(context, authorizer, mount).await?;
+        }
+        match SecretStore::search(authorizer, &search.query, mount, position.unwrap_or_else(start), &mut page).await {
+            Err(refusal) if search.prefix.is_none() && refusal.problem().code.starts_with("PROVIDER_") => {
+                unavailable.push(&mount.path);
+            }
+            stopped => next = stopped?,
+        }
+        if next.is_some() {
+            break;
+        }
+    }
+    let secrets: Vec<_> = page.secrets.iter().map(|(mount, path)| shown(mount, path)).collect();
+    let mut answer = json!({ "secrets": secrets, "next": next.map(|position| input::seal(&keys, &position)) });
+    if !unavailable.is_empty() {
+        answer["unavailable"] = json!(unavailable);
+    }
+    Ok(Answer::bare(200, &answer))
+}
+
+/// Whether the caller has any right in a mount, and so may know that it exists.
+fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>) -> Result<bool, Refusal> {
+    Ok(authorizer.rights()?.reach(&mount.path) || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
+}
+
+/// A search of all mounts has a record for each mount in which the caller may find something. The first is the request's own.
+async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: &Mount) -> Result<(), Refusal> {
+    let rights = authorizer.rights()?;
+    if rights.others().is_none() && !rights.reach(&mount.path) {
+        return Ok(());
+    }
+    let is_first = context.facts().borrow().resource_ref.is_none();
+    let own = RefCell::new(context.facts().borrow().clone());
+    let facts = if is_first { context.facts() } else { &own };
+    facts.borrow_mut().tell_secret(mount.references(&*context.keys()?, "", None));
+    facts.borrow_mut().provider = mount.keeper();
+    if !is_first {
+        let recorded = context.worker.record(&own.borrow(), EventOutcome::Success, None);
+        recorded.await?;
+    }
+    Ok(())
+}
+
+fn shown(mount: &Mount, path: &str) -> Value {
+    let mut uri = format!("{}://{}", mount.scheme(), mount.path);
+    escape(path, &mut uri);
+    // Vault's paths take names that no URI covers.
+    let uri = SecretUri::parse(&uri, Form::Secret).is_ok().then_some(uri);
+    json!({ "path": format!("{}{path}", mount.path), "uri": uri })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,115 @@
+//! What is sought, and where a search goes on.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use keyward_cedar::Action;
+use keyward_crypto::Keyring;
+use keyward_model::secret_uri::{Form, SecretUri};
+use keyward_model::{Id, SecretUri as Uri};
+use keyward_wire::fields::Params;
+use keyward_wire::json::{Kind, Raw};
+
+use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
+use crate::api::input::Members;
+use crate::api::input::invalid;
+use keyward_secrets::store::SearchPosition;
+use keyward_secrets::store::SearchQuery;
+
+/// Members of a request.
+pub(super) const KNOWN: [&str; 5] = ["prefix", "name", "label", "limit", "after"];
+/// Secrets on a page, at most and by default.
+const PAGE_MAX: usize = 1000;
+/// Labels that are sought at once.
+const LABELS_MAX: usize = 16;
+/// Bytes of a part of a name, and of a label.
+const WORD_BYTES_MAX: usize = 512;
+/// Below which names of places are sealed: no folder has this path.
+const PLACES: &[u8] = b"/search/";
+
+/// A search request.
+pub(super) struct Search {
+    /// The mount or folder to search; `None` for all mounts.
+    pub(super) prefix: Option<Uri>,
+    /// The conditions.
+    pub(super) query: SearchQuery,
+    /// Secrets on a page.
+    pub(super) limit: usize,
+    /// Where it continues.
+    pub(super) after: Option<SearchPosition>,
+}
+
+/// Encrypts a position: the caller may have no right to the names in it.
+pub(super) fn seal(keyring: &Keyring, position: &SearchPosition) -> String {
+    let text = serde_json::to_vec(position).unwrap_or_default();
+    let names = keyring.names();
+    BASE64_URL_SAFE_NO_PAD.encode(names.seal(names.folder(Id::ZERO, PLACES), &text))
+}
+
+fn open(keyring: &Keyring, sealed: &str) -> Option<SearchPosition> {
+    let (names, sealed) = (keyring.names(), BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?);
+    serde_json::from_slice(&names.open(names.folder(Id::ZERO, PLACES), &sealed).ok()?).ok()
+}
+
+/// The folder that is searched.
+pub(super) fn first_secret(params: &Params<'_>) -> Option<(Uri, Action)> {
+    let prefix = params.body()?.raw().get("prefix")?.string()?;
+    Some((SecretUri::parse(&prefix, Form::Prefix).ok()?, Action::List))
+}
+
+impl Search {
+    /// Reads a body.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub(super) fn read(keyring: &Keyring, body: Members<'_>) -> Result<Self, Refusal> {
+        const PREFIX: &str = "`prefix` must be the URI of a folder or mount, with a slash at its end";
+        const LIMIT: &str = "`limit` must be a number from 1 to 1000";
+        const AFTER: &str = "`after` must be the `next` of the page before";
+        let prefix = body.text("prefix", PREFIX)?;
+        let prefix = prefix.map(|text| SecretUri::parse(&text, Form::Prefix)).transpose()?;
+        let limit = |raw: Raw<'_>| raw.text().parse().ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
+        let after = body.text("after", AFTER)?;
+        let after = after.map(|text| open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;
+        let name = word(body.text("name", "`name` must be a text")?.map(std::borrow::Cow::into_owned))?;
+        let folder = prefix.as_ref().map(Uri::stored_path).unwrap_or_default();
+        let query = SearchQuery { folder, name: name.map(|name| name.to_lowercase()), labels: labels(body)? };
+        let limit = body.get("limit").map_or(Ok(PAGE_MAX), |raw| limit(raw).ok_or_else(|| invalid(LIMIT)))?;
+        let top = &query.folder;
+        let is_below =
+            |at: &SearchPosition| top.is_empty() || at.folder == *top || at.folder.starts_with(&format!("{top}/"));
+        if after.as_ref().is_some_and(|position| !is_below(position)) {
+            return Err(invalid(AFTER));
+        }
+        Ok(Self { prefix, query, limit, after })
+    }
+
+    /// Whether something of a mount is meant.
+    pub(super) fn is_in(&self, mount: &Mount) -> bool {
+        self.prefix.as_ref().is_none_or(|prefix| {
+            prefix.scheme() == mount.scheme() && Some(prefix.mount()) == mount.path.strip_suffix('/')
+        })
+    }
+}
+
+fn labels(body: Members<'_>) -> Result<BTreeMap<String, String>, Refusal> {
+    const WHY: &str = "`label` must be an object of at most 16 names, each with a text";
+    let Some(raw) = body.get("label") else { return Ok(BTreeMap::new()) };
+    let labels: Option<BTreeMap<_, _>> = raw
+        .members()
+        .take(LABELS_MAX + 1)
+        .map(|(name, value)| Some((name.into_owned(), value.string()?.into_owned())))
+        .collect();
+    labels.filter(|labels| raw.kind() == Kind::Object && labels.len() <= LABELS_MAX).ok_or_else(|| invalid(WHY))
+}
+
+fn word(text: Option<String>) -> Result<Option<String>, Refusal> {
+    match text {
+        Some(text) if text.is_empty() || text.len() > WORD_BYTES_MAX => {
+            Err(invalid("`name` must be a text of 1 to 512 bytes"))
+        }
+        text => Ok(text),
+    }
+}

@@ -1,0 +1,45 @@
+//! Everything that plugs in, one line each: engines and log-in methods, faces, jobs, work in several steps, and calls between
+//! nodes. A new one is a folder and a line here.
+
+use keyward_auth::{approle, cert, identity, jwt, kubernetes, token, userpass};
+use keyward_backup::status;
+use keyward_cluster::{heads, key_files};
+use keyward_core::pipeline::registry::Registry;
+use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
+
+use crate::api::{bulk, events, grants, native, policies, rest};
+use crate::sys;
+
+/// What the enforcement point knows.
+pub static REGISTRY: Registry = Registry {
+    engines: &[
+        &kv2::ENGINE,
+        &kv1::ENGINE,
+        &kv1::GENERIC,
+        &external::OPENBAO,
+        &external::OPENBAO_KV1,
+        &external::HASHICORP,
+        &external::HASHICORP_KV1,
+        &folder::YAML,
+        &folder::FILE,
+        &cubbyhole::ENGINE,
+        &identity::ENGINE,
+        &sys::ENGINE,
+        &sys::audit::RESOLVE,
+        &token::ENGINE,
+        &userpass::ENGINE,
+        &approle::ENGINE,
+        &jwt::JWT,
+        &jwt::OIDC,
+        &kubernetes::ENGINE,
+        &cert::ENGINE,
+    ],
+    native: &[&native::FACE, &bulk::FACE, &grants::FACE, &policies::FACE, &events::FACE],
+    routers: &[&rest::ROUTER],
+    jobs: &[keyward_cluster::jobs::JOBS, keyward_core::jobs::JOBS, keyward_secrets::JOBS, keyward_backup::JOBS],
+    workflows: &[&sys::mounts::closing::WORKFLOW, &keyward_secrets::migration::WORKFLOW],
+    calls: &[heads::GIVE, key_files::ENROL, status::NOTE],
+};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+//! The server's own paths, below `sys/`: a file or folder for each family.
+
+pub mod audit;
+
+pub mod capabilities;
+
+pub mod catalog;
+
+pub mod import;
+
+pub mod init;
+
+pub mod metrics;
+
+pub mod mounts;
+
+pub mod openapi;
+
+pub mod policy;
+
+pub mod quotas;
+
+pub mod status;
+
+pub mod tools;
+
+pub mod wrapping;
+
+use keyward_core::pipeline::endpoint::{Endpoint, Engine, Told};
+use keyward_core::tables::engine::Stands;
+use keyward_model::event::EventKind;
+use keyward_policy::Operation;
+
+/// All paths below `sys/`.
+pub static ENGINE: Engine = Engine {
+    kind: "system",
+    stands: Stands::Fixed("sys/"),
+    endpoints: &[
+        status::ENDPOINTS,
+        wrapping::ENDPOINTS,
+        capabilities::ENDPOINTS,
+        mounts::ENDPOINTS,
+        policy::ENDPOINTS,
+        init::ENDPOINTS,
+        keyward_backup::endpoints::create::ENDPOINTS,
+        keyward_backup::restore::ENDPOINTS,
+        import::ENDPOINTS,
+        keyward_cluster::generate_root::ENDPOINTS,
+        keyward_cluster::rekey::ENDPOINTS,
+        metrics::ENDPOINTS,
+        keyward_backup::endpoints::status::ENDPOINTS,
+        keyward_cluster::endpoints::ENDPOINTS,
+        keyward_cluster::keyring::ENDPOINTS,
+        keyward_cluster::endpoints::raft::ENDPOINTS,
+        keyward_auth::leases::ENDPOINTS,
+        keyward_auth::password_policies::ENDPOINTS,
+        quotas::ENDPOINTS,
+        catalog::ENDPOINTS,
+        openapi::ENDPOINTS,
+        keyward_auth::locked_users::ENDPOINTS,
+        tools::ENDPOINTS,
+        audit::ENDPOINTS,
+    ],
+    imports: &[
+        mounts::import::MOUNT,
+        mounts::import::TOKEN_STORE,
+        policy::import::POLICY,
+        keyward_auth::password_policies::IMPORTER,
+    ],
+    refuses: Some(is_no_path),
+    ..Engine::SECRETS
+};
+
+/// Where a list of names takes a path.
+const LISTED: [&str; 7] =
+    ["mounts/", "auth/", "remount/status/", "policies/", "policy/", "leases/", "plugins/catalog/"];
+
+/// One name, one path: what the policy judged is what the handler takes.
+fn is_no_path(rest: &str, operation: Operation) -> bool {
+    let listing = matches!(operation, Operation::List | Operation::Scan);
+    // A preflight names a mount, with its slash, and changes nothing.
+    let ends = rest.ends_with('/') && !rest.starts_with("internal/ui/mounts/");
+    let below = |place: &&str| rest.strip_prefix(*place).is_some_and(|path| !path.is_empty());
+    let listed = listing && LISTED.iter().any(below);
+    rest.contains("//") || (ends && !listed && !["policies/acl/", "policy/"].contains(&rest))
+}

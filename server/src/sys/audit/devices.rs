@@ -1,0 +1,47 @@
+//! `sys/audit`: the audit as Vault's clients see devices. Only the configuration file changes them.
+
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+
+use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
+
+const CONFIGURED: &str =
+    "audit device via API; the audit is always on, and `[audit]` in the configuration file sets it up";
+
+/// The devices of this node.
+pub(super) fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    Ok(context.with_parameter_warnings(Answer::injected(&devices(context)), &[]))
+}
+
+pub(super) fn enable(_: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    Err(Refusal::malformed(format!("cannot enable {CONFIGURED}")))
+}
+
+pub(super) fn disable(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    match devices(context).get(format!("{name}/")) {
+        Some(_) => Err(Refusal::malformed(format!("cannot disable {CONFIGURED}"))),
+        None => Ok(Answer::no_content()),
+    }
+}
+
+fn devices(context: &Context<'_>) -> Value {
+    let config = &context.worker.app.config;
+    let all = [
+        (
+            "audit/",
+            std::path::absolute(config.data.join("audit")).ok(),
+            "every request, before it is answered; always on",
+        ),
+        ("stream/", config.audit.stream.clone(), "a copy of every record; set by audit.stream in the configuration"),
+    ];
+    all.into_iter()
+        .filter_map(|(path, file, description)| {
+            let options = json!({ "file_path": file?.to_string_lossy() });
+            Some((
+                path,
+                json!({ "description": description, "local": true, "options": options, "path": path, "type": "file" }),
+            ))
+        })
+        .collect()
+}

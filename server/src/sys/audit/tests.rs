@@ -1,0 +1,124 @@
+use std::rc::Rc;
+
+use keyward_audit::search::{Filter, Search};
+use keyward_core::audit::record::Facts;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::event::EventOutcome;
+use serde_json::{Value, json};
+
+use crate::testing::{ask, on_a_node, records};
+
+async fn data(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
+    let (status, told) = ask(worker, "root", "POST", path, &body.to_string()).await;
+    assert_eq!(status, 200, "{told}");
+    told["data"].clone()
+}
+
+/// The last record that names a resource.
+fn last_reference(worker: &Worker) -> String {
+    let records = records(worker);
+    records.iter().rev().find_map(|record| record["resource_ref"].as_str()).unwrap().to_owned()
+}
+
+#[test]
+fn a_secret_and_its_reference_find_each_other() {
+    on_a_node(async |worker, _| {
+        let kv1 = json!({"type": "kv"}).to_string();
+        assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", &kv1).await.0, 204);
+        for (path, name) in [("secret/data/app/db", "secret/app/db"), ("old/a", "old/a")] {
+            assert!(ask(worker, "root", "POST", path, r#"{"data": {"a": "b"}}"#).await.0 < 300);
+            assert_eq!(ask(worker, "root", "GET", path, "").await.0, 200);
+            let reference = last_reference(worker);
+            let found = data(worker, "audit/resolve", &json!({"uri": name})).await;
+            assert_eq!(found["refs"], json!([reference]));
+            assert_eq!(last_reference(worker), reference, "the look-up is recorded");
+            let found = data(worker, "audit/resolve", &json!({"ref": reference})).await;
+            assert_eq!(found["uris"], json!({&reference: format!("keyward+kv2://{name}")}));
+            assert_eq!(data(worker, "sys/audit-hash/file", &json!({"input": name})).await["hash"], json!(reference));
+        }
+        // A listing names the folder.
+        assert_eq!(ask(worker, "root", "LIST", "secret/metadata/app", "").await.0, 200);
+        let folder = last_reference(worker);
+        let found = data(worker, "audit/resolve", &json!({"refs": [folder, "rr1.1.unknown"]})).await;
+        assert_eq!(found["uris"], json!({&folder: "keyward+kv2://secret/app/"}));
+        let looked_up = records(worker).into_iter().filter(|record| record["resource_ref"] == "rr1.1.unknown");
+        assert!(looked_up.into_iter().all(|record| record["action"] == "audit_resolve"));
+    });
+}
+
+#[test]
+fn records_of_earlier_releases_are_found_by_name() {
+    on_a_node(async |worker, _| {
+        // They have the path as it is stored in their references.
+        let keys = worker.app.barrier.keyring().unwrap();
+        let before = keys.references.resource_ref("keyward+kv2://secret/my app/d\u{e9}");
+        let facts = Facts { resource_ref: Some(before.clone()), ..Facts::of_server(&worker.app.barrier) };
+        worker.record(&facts, EventOutcome::Success, None).await.unwrap();
+        let path = "secret/data/my%20app/d%C3%A9";
+        assert_eq!(ask(worker, "root", "POST", path, r#"{"data": {"a": "b"}}"#).await.0, 200);
+        let now = last_reference(worker);
+        assert_ne!(now, before);
+
+        let uri = "keyward+kv2://secret/my%20app/d%C3%A9";
+        for name in [uri, "secret/my app/d\u{e9}", "keyward+kv2://secret/my app/d\u{e9}"] {
+            let found = data(worker, "audit/resolve", &json!({"uri": name})).await;
+            assert_eq!(found["refs"], json!([now, before]), "{name}");
+        }
+        let found = data(worker, "audit/resolve", &json!({"refs": [now, before]})).await;
+        assert_eq!(found["uris"], json!({&now: uri, &before: uri}));
+
+        let filter = Filter { resources: vec![now.clone(), before], ..Filter::default() };
+        let mut search = Search::begin(&[worker.app.config.data.join("audit")], filter).unwrap();
+        let mut found = 0;
+        while search.next(&mut |_| {}).unwrap().is_some() {
+            found += 1;
+        }
+        assert_eq!(found, 2);
+        for name in [uri, "secret/my app/d\u{e9}"] {
+            assert_eq!(data(worker, "sys/audit-hash/file", &json!({"input": name})).await["hash"], json!(now));
+        }
+    });
+}
+
+#[test]
+fn a_token_is_found_by_what_records_call_it() {
+    on_a_node(async |worker, _| {
+        let made = json!({"display_name": "app", "policies": ["default"]}).to_string();
+        let made = ask(worker, "root", "POST", "auth/token/create", &made).await.1["auth"].clone();
+        let (token, accessor) = (made["client_token"].as_str().unwrap(), made["accessor"].as_str().unwrap());
+        assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200);
+        let called = records(worker).pop().unwrap()["auth"]["token_jti_hash"].as_str().unwrap().to_owned();
+        assert_eq!(data(worker, "audit/resolve", &json!({"accessor": accessor})).await["token"], json!(called));
+        let found = data(worker, "audit/resolve", &json!({"tokens": [called]})).await;
+        assert_eq!(found["tokens"], json!({&called: {"accessor": accessor, "display_name": "token-app"}}));
+        for input in [token, accessor] {
+            let (status, told) =
+                ask(worker, "root", "PUT", "sys/audit-hash/file", &json!({"input": input}).to_string()).await;
+            assert_eq!((status, &told["hash"], &told["data"]["hash"]), (200, &json!(called), &json!(called)));
+        }
+        // Who may not ask learns nothing.
+        for path in ["audit/resolve", "sys/audit-hash/file"] {
+            assert_eq!(ask(worker, token, "POST", path, r#"{"uri": "secret/a", "input": "a/b"}"#).await.0, 403);
+        }
+    });
+}
+
+#[test]
+fn what_cannot_be_answered_is_refused() {
+    on_a_node(async |worker, _| {
+        let many: Vec<String> = (0..257).map(|n| format!("rr1.1.{n}")).collect();
+        for (method, path, body, status, why) in [
+            ("POST", "audit/resolve", json!({}), 400, "say what to resolve"),
+            ("POST", "audit/resolve", json!({"refs": many}), 400, "at most 256"),
+            ("GET", "audit/resolve", json!({}), 405, ""),
+            ("POST", "sys/audit-hash/none", json!({"input": "x"}), 400, "unknown audit backend \"none/\""),
+            ("POST", "sys/audit-hash/file", json!({}), 400, "the \"input\" parameter is empty"),
+            ("GET", "sys/audit-hash/file", json!({}), 405, ""),
+            ("POST", "audit/other", json!({}), 404, "no handler for route"),
+        ] {
+            let (found, told) = ask(worker, "root", method, path, &body.to_string()).await;
+            assert_eq!(found, status, "{path}: {told}");
+            assert!(told["errors"][0].as_str().unwrap_or_default().contains(why), "{path}: {told}");
+        }
+    });
+}

@@ -1,0 +1,225 @@
+//! `sys/import/<source>/items`: each item is compared, and put or removed in one command with its entry in the ledger.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use keyward_api::import::{Batch, Done, ITEMS_MAX, Outcome};
+use keyward_core::audit::record::Facts;
+use keyward_core::authorization::secret::OperatorAuthorization;
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::import::{At, Change, FORMAT, Given, Importer, Prepared, id_of, unknown_form};
+use keyward_core::tables::ledger::{Entry, Ledger, Sides, digest};
+use keyward_core::tables::mounts::Mount;
+use keyward_core::tables::{Tables, ledger, mounts};
+use keyward_model::Id;
+use keyward_state::Draft;
+use keyward_state::keys::Keys;
+use keyward_wire::answer::Answer;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::sys::mounts::import::planned;
+
+/// Items of one command. WHY so few: all other writes wait while it is decided.
+const ITEMS_PER_COMMAND: usize = 4;
+/// While others are served, an import rests as long as a command took, and at most this long.
+const REST_MAX: Duration = Duration::from_millis(6);
+/// Longest name of an item, in bytes.
+const NAME_BYTES_MAX: usize = 8192;
+/// Drops a command. No caller gets it.
+const DROPPED: Refusal = Refusal::AbsentSilent;
+
+type Item = keyward_api::import::Item<Box<RawValue>>;
+
+/// One request.
+struct Run<'a> {
+    context: &'a Context<'a>,
+    keys: Arc<Keys>,
+    tables: Arc<Tables>,
+    ledger: Ledger,
+    /// Of all items, unless they stand at fixed places.
+    mount: Option<Arc<Mount>>,
+    dry_run: bool,
+    /// What the records of single things begin as.
+    facts: Facts,
+}
+
+/// An item that was read.
+struct Step<'a> {
+    item: &'a Item,
+    importer: &'static Importer,
+    at: At<'a>,
+    key: Vec<u8>,
+    /// `None` if the source no longer has it.
+    prepared: Option<(ledger::Digest, Prepared<'a>)>,
+}
+
+pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<Answer, Refusal> {
+    let (source, batch): (Id, Batch<Box<RawValue>>) = (id_of(source)?, super::body(context)?);
+    if batch.items.len() > ITEMS_MAX {
+        return Err(Refusal::malformed(format!("a request has at most {ITEMS_MAX} items")));
+    }
+    let mount = match &batch.mount {
+        None => None,
+        Some(uuid) => match (super::mount(context, source, uuid)?, batch.planned.as_ref().filter(|_| batch.dry_run)) {
+            (Some(mount), _) => Some(mount),
+            (None, Some(mount)) => Some(Arc::new(planned(context.worker, mount)?)),
+            (None, None) => return Err(Refusal::AbsentBecause("the mount of these items is not here".into())),
+        },
+    };
+    let ledger = Ledger { source, mount: mount.as_ref().map_or(Id::ZERO, |mount| mount.id) };
+    let (keys, tables, facts) = (context.keys()?, context.worker.tables()?, context.facts().borrow().clone());
+    let run = Run { context, keys, tables, ledger, mount, dry_run: batch.dry_run, facts };
+    let mut done = Vec::with_capacity(batch.items.len());
+    let records = || context.worker.app.journal().head().0;
+    let mut seen = records();
+    for items in batch.items.chunks(ITEMS_PER_COMMAND) {
+        tokio::task::yield_now().await;
+        let began = Instant::now();
+        done.append(&mut run.some(items).await?);
+        // More records than this command can have made are those of other requests.
+        let own = if run.dry_run { 0 } else { items.len() as u64 + 1 };
+        if std::mem::replace(&mut seen, records()) + own < seen {
+            tokio::time::sleep(began.elapsed().min(REST_MAX)).await;
+        }
+    }
+    Ok(Answer::data(&json!({ "items": done })))
+}
+
+impl Run<'_> {
+    /// An item that is refused half-way has left changes in the draft: the command is dropped, and decided again without it.
+    async fn some(&self, items: &[Item]) -> Result<Vec<Done>, Refusal> {
+        let mut steps: Vec<Result<Step<'_>, Done>> = Vec::with_capacity(items.len());
+        for item in items {
+            steps.push(self.read(item).map(Ok).or_else(|refusal| refused(refusal).map(Err))?);
+        }
+        let mut all = Vec::with_capacity(items.len());
+        while all.len() < steps.len() {
+            let (mut done, mut failed) = (Vec::new(), None);
+            let decide = |draft: &mut Draft<'_>| {
+                (done, failed) = (Vec::new(), None);
+                self.begin(draft)?;
+                for (index, step) in steps.iter().enumerate().skip(all.len()) {
+                    match step {
+                        Err(refused) => done.push(self.with_earlier(draft, &items[index], refused.clone())?),
+                        Ok(step) if !done.is_empty() && !draft.has_room(step.bytes()) => break,
+                        Ok(step) => match self.one(draft, step) {
+                            Ok(one) => done.push(one),
+                            Err(refusal) => {
+                                failed = Some((index, refused(refusal)?));
+                                return Err(DROPPED);
+                            }
+                        },
+                    }
+                }
+                if self.dry_run && draft.changes_anything() { Err(DROPPED) } else { Ok(()) }
+            };
+            match (self.context.write_piece(decide).await, failed) {
+                (Err(DROPPED), Some((index, refused))) => steps[index] = Err(refused),
+                (Ok(()) | Err(DROPPED), _) => all.append(&mut done),
+                (Err(refusal), _) => return Err(refusal),
+            }
+        }
+        Ok(all)
+    }
+
+    fn begin(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
+        formats::demand(draft, FORMAT)?;
+        match &self.mount {
+            Some(mount) if !self.dry_run => mounts::demand_unchanged(draft, mount),
+            _ => Ok(()),
+        }
+    }
+
+    /// A thing whose change is refused stays as it came earlier, which may allow more than the source does by now.
+    fn with_earlier(&self, draft: &mut Draft<'_>, item: &Item, mut done: Done) -> Result<Done, Refusal> {
+        if item.content.is_some() && item.name.len() <= NAME_BYTES_MAX {
+            done.outdated = ledger::get(draft, &self.ledger.key(&self.keys, &item.name))?.is_some();
+        }
+        Ok(done)
+    }
+
+    fn read<'a>(&'a self, item: &'a Item) -> Result<Step<'a>, Refusal> {
+        if item.name.len() > NAME_BYTES_MAX {
+            return Err(Refusal::malformed(format!("its path is longer than {NAME_BYTES_MAX} bytes")));
+        }
+        let (mount, path) = match &self.mount {
+            Some(mount) => (mount, item.name.as_str()),
+            None => {
+                self.tables.mounts.resolve(&item.name).filter(|(mount, _)| mount.is_fixed()).ok_or_else(unknown_form)?
+            }
+        };
+        let importers = Engine::of(mount).map_or(&[][..], |engine| engine.imports);
+        let found = importers.iter().find_map(|importer| Some((importer, path.strip_prefix(importer.below)?)));
+        let (importer, name) = found.ok_or(Refusal::malformed("its mount here has no place for it"))?;
+        let by_root = self.context.session()?.token.is_root();
+        #[expect(clippy::disallowed_methods, reason = "the caller has the right to `sys/import`")]
+        let operator = OperatorAuthorization::assume(mount.id);
+        let at = At { worker: self.context.worker, source: self.ledger.source, mount, operator, path, name, by_root };
+        let prepared = item.content.as_ref().map(|content| {
+            let given = Given { content: content.get(), values: &item.values, partial: item.more || self.dry_run };
+            (importer.prepare)(at, given).map(|prepared| (digest(given.content.as_bytes()), prepared))
+        });
+        Ok(Step { item, importer, at, key: self.ledger.key(&self.keys, &item.name), prepared: prepared.transpose()? })
+    }
+
+    fn one(&self, draft: &mut Draft<'_>, step: &Step<'_>) -> Result<Done, Refusal> {
+        let Step { item, importer, at, .. } = *step;
+        let look =
+            |draft: &mut Draft<'_>| Ok::<_, Refusal>((importer.look)(draft, at)?.map(|state| digest(state.expose())));
+        let (before, ours) = (ledger::get(draft, &step.key)?, look(draft)?);
+        let (theirs, prepared) = step.prepared.as_ref().map(|(theirs, prepared)| (*theirs, prepared)).unzip();
+        let state = prepared.and_then(|prepared| prepared.state.as_ref()).map(|state| digest(state.expose()));
+        let (agree, merges) = (ours.is_some() && state == ours, prepared.is_some_and(|prepared| prepared.merges));
+        let outcome = Sides { before, theirs, ours, agree, merges, overwrite: item.overwrite }.outcome();
+        let done = Done::new(outcome, prepared.and_then(|prepared| prepared.note.clone()));
+        let (change, changed) = match (outcome, prepared) {
+            (Outcome::New | Outcome::Updated, Some(prepared)) => (Change::Put, (prepared.put)(draft)),
+            (Outcome::Removed, _) => (Change::Removed, (importer.remove)(draft, at)),
+            // What was here before the first snapshot is not the source's to change later, even if it says the same.
+            (Outcome::Same, _) if before.is_some() && (theirs.is_some() || !importer.keeps_removals) => {
+                let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
+                return if entry == before { Ok(done) } else { ledger::put(draft, &step.key, entry).map(|()| done) };
+            }
+            _ => return Ok(done),
+        };
+        match changed {
+            Ok(()) | Err(Refusal::AbsentBecause(_)) if self.dry_run => return Ok(done),
+            changed => changed?,
+        }
+        let theirs = theirs.map(|theirs| if item.more { [0; 32] } else { theirs });
+        // What was merged still has what was changed here, and must not count as untouched.
+        let merged = before.filter(|before| merges && !item.overwrite && Some(before.ours) != ours);
+        let ours = look(draft)?.map(|now| merged.map_or(now, |before| before.ours));
+        let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
+        ledger::put(draft, &step.key, entry)?;
+        self.context.note(|facts| facts.object = Some(importer.object));
+        if let Some(tell) = importer.tell {
+            let mut facts = self.facts.clone();
+            tell(&self.keys, at, change, &mut facts);
+            self.context.also(draft, facts)?;
+        }
+        Ok(done)
+    }
+}
+
+impl Step<'_> {
+    fn bytes(&self) -> usize {
+        let values: usize = self.item.values.iter().map(|(_, value)| value.expose().len()).sum();
+        values + self.item.content.as_ref().map_or(0, |content| content.get().len())
+    }
+}
+
+/// What is said of an item that has a fault of its own. Any other refusal ends the request.
+fn refused(refusal: Refusal) -> Result<Done, Refusal> {
+    match refusal {
+        Refusal::Malformed(why) | Refusal::MalformedList(why) | Refusal::Unnamed(why) | Refusal::AbsentBecause(why) => {
+            Ok(Done::new(Outcome::Refused, Some(why.into_owned())))
+        }
+        Refusal::Forbidden(why) => Ok(Done::new(Outcome::Taken, Some(why.into_owned()))),
+        other => Err(other),
+    }
+}

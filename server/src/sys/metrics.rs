@@ -1,0 +1,259 @@
+//! The node's numbers, for Prometheus and as JSON: `sys/metrics`, which is `/metrics`, too.
+//!
+//! They are looked at and written down when somebody asks. Labels are names of nodes and words of ours: nothing that a
+//! caller can invent, and no path. Every node tells of itself; only the leader knows how far the others are.
+
+mod backups;
+
+mod json;
+
+mod plain;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use http::header;
+use keyward_core::audit::stream::AuditStream;
+use keyward_core::error::Refusal;
+use keyward_core::identity::sender::proofs::Proofs;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, SYS_READ};
+use keyward_core::pipeline::grants::GrantState;
+use keyward_core::pipeline::provider::elsewhere::Kept;
+use keyward_core::runtime::app::App;
+use keyward_core::runtime::worker::Worker;
+use keyward_node::build;
+use keyward_peers::rows;
+use keyward_raft::Status;
+use keyward_wire::answer::{Answer, Form};
+use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::{EncodeCounterValue, EncodeGaugeValue};
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::info::Info;
+use prometheus_client::registry::{Registry, Unit};
+
+/// What the texts are.
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
+/// What every name begins with.
+const PREFIX: &str = "keyward";
+
+type Labels = Vec<(&'static str, String)>;
+type Level = Gauge<u64, AtomicU64>;
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
+    name: "sys.metrics",
+    at: "metrics",
+    guard: Guard::NothingIf(|listen| listen.open_metrics),
+    runs: Runs::ThisNode,
+    act: Act::Now(|context, _| tell(context)),
+    ..SYS_READ
+}];
+
+fn tell(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let form = Wanted::by(context)?;
+    let text = text(context.worker)?;
+    Ok(match form {
+        Wanted::Json => Answer::bare(200, &json::of_text(&text, context.worker.app.barrier.now())),
+        Wanted::Plain => Answer::new(200, Form::Text(PLAIN, plain::of_text(&text).into_bytes())),
+        Wanted::OpenMetrics => Answer::new(200, Form::Text(OPEN_METRICS, text.into_bytes())),
+    })
+}
+
+/// How the numbers are to be written down.
+enum Wanted {
+    /// As Vault's clients know them.
+    Json,
+    /// As everything that reads Prometheus' text understands them.
+    Plain,
+    /// As Prometheus prefers them.
+    OpenMetrics,
+}
+
+impl Wanted {
+    /// `format` decides, and where it is not given the `Accept` of Prometheus does, as with Vault. OpenMetrics comes only to
+    /// those who name it.
+    fn by(context: &Context<'_>) -> Result<Self, Refusal> {
+        let accepted = context.request.headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+        let accepted = accepted.collect::<Vec<_>>().join(",");
+        let kinds = || accepted.split(',').map(|kind| kind.split(';').next().unwrap_or_default().trim());
+        let is_open_metrics = |kind: &str| kind.eq_ignore_ascii_case("application/openmetrics-text");
+        let text = if kinds().any(is_open_metrics) { Self::OpenMetrics } else { Self::Plain };
+        match context.params.string("format")?.as_deref() {
+            Some("prometheus") => Ok(text),
+            None | Some("") if kinds().next().is_some_and(is_open_metrics) => Ok(text),
+            None | Some("") if accepted.contains("prometheus/telemetry") => Ok(text),
+            None | Some("") => Ok(Self::Json),
+            Some(_) => Err(Refusal::malformed("`format` is `prometheus`, or not given, for JSON")),
+        }
+    }
+}
+
+/// All numbers as they are now.
+fn text(worker: &Worker) -> Result<String, Refusal> {
+    let app = &worker.app;
+    let status = app.barrier.node().status();
+    let mut page = Page(Registry::with_prefix(PREFIX));
+    page.node(app, &status);
+    page.log(&status);
+    page.disk(app);
+    page.members(worker, &status);
+    page.traffic(app);
+    page.limits(app);
+    page.backups(worker);
+    page.proofs(app);
+    page.grants(app);
+    page.decisions(worker);
+    let failing = app.state::<Kept>().failing.load(Ordering::Relaxed);
+    page.level("stores_unavailable", "Mounts whose store did not answer when it was last asked", failing);
+    page.certificates(app);
+    let mut text = String::new();
+    encode(&mut text, &page.0).map_err(|error| Refusal::internal(error.to_string()))?;
+    Ok(text)
+}
+
+/// What is being written down.
+struct Page(Registry);
+
+impl Page {
+    fn level<N: EncodeGaugeValue + std::fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, now: N) {
+        self.0.register(name, help, ConstGauge::new(now));
+    }
+
+    fn count<N: EncodeCounterValue + std::fmt::Debug + Send + Sync + 'static>(&mut self, name: &str, help: &str, n: N) {
+        self.0.register(name, help, ConstCounter::new(n));
+    }
+
+    fn node(&mut self, app: &App, status: &Status) {
+        let build = vec![("version", build::VERSION), ("api_version", build::API_VERSION)];
+        self.0.register("build", "The version that runs", Info::new(build));
+        self.level("sealed", "Whether the node is sealed", u64::from(app.barrier.is_sealed()));
+        let since = ConstGauge::new(app.barrier.sealed_since().map_or(0, |since| since.seconds()));
+        self.0.register_with_unit(
+            "sealed_since",
+            "Since when the node is sealed; 0 if it is not",
+            Unit::Seconds,
+            since,
+        );
+        self.level("leads", "Whether this node leads", u64::from(status.leader == Some(status.node_id)));
+        self.level("leader_known", "Whether this node knows who leads", u64::from(status.leader.is_some()));
+        self.level("term", "The term of Raft that the node is in", status.term);
+        self.level("voters", "Nodes that vote", status.voters.len());
+        self.level("incarnation", "How many times the log was opened", status.incarnation);
+        self.count("integrity_errors", "How often data on the disk was not what was written", app.damage.get());
+        self.level("audit_late", "Whether records of writes wait for the audit file", u64::from(app.audit_is_late()));
+        let behind = app.audit_stream.as_ref().map_or(0, AuditStream::behind);
+        self.level("audit_stream_lag_records", "Records that the plain stream of the audit does not have yet", behind);
+    }
+
+    fn log(&mut self, status: &Status) {
+        let index = |index: Option<u64>| index.unwrap_or(0);
+        self.level("committed_index", "The last entry known to be committed", index(status.committed));
+        self.level("applied_index", "The last entry applied to the state", index(status.applied));
+        self.level("durable_index", "The last entry durable in the state itself", index(status.durable));
+        self.level("purged_index", "The last entry that the log let go", index(status.purged));
+        let bytes = ConstGauge::new(status.log_bytes);
+        self.0.register_with_unit("log", "The log on the disk", Unit::Bytes, bytes);
+        let flush = ConstGauge::new(status.flush_time.as_secs_f64());
+        let help = "How long the last flush of the log took, or the present one has taken if that is more";
+        self.0.register_with_unit("log_flush", help, Unit::Seconds, flush);
+        self.level("commands_waiting", "Commands that wait to be proposed", status.waiting);
+        self.level("disk_full", "Whether writes are refused for want of space", u64::from(status.disk_full));
+    }
+
+    fn disk(&mut self, app: &App) {
+        let Ok(space) = keyward_node::files::space(&app.config.data) else { return };
+        let (free, size) = (ConstGauge::new(space.free), ConstGauge::new(space.size));
+        self.0.register_with_unit("disk_free", "Free space of the data folder's file system", Unit::Bytes, free);
+        self.0.register_with_unit("disk_size", "Size of the data folder's file system", Unit::Bytes, size);
+    }
+
+    /// The others, as the leader sees them; also one that lost its majority, since it is they who are silent.
+    fn members(&mut self, worker: &Worker, status: &Status) {
+        let (lag, silence) = (Family::<Labels, Level>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
+        // Names that cannot be read keep nobody from the numbers, which tell why.
+        let nodes = rows::nodes(worker.reader()).unwrap_or_default();
+        for member in status.members.iter().filter(|member| member.node != status.node_id) {
+            let name = nodes.iter().find(|(number, _)| *number == member.node).map(|(_, row)| row.name.clone());
+            let labels = vec![("member", format!("{:016x}", member.node)), ("name", name.unwrap_or_default())];
+            if let Some((committed, matched)) = status.committed.zip(member.matched) {
+                lag.get_or_create(&labels).set(committed.saturating_sub(matched));
+            }
+            if let Some(heard_ms) = member.heard_ms {
+                silence.get_or_create(&labels).set(heard_ms as f64 / 1000.0);
+            }
+        }
+        self.0.register("member_lag_entries", "Committed entries that a member is not known to have", lag);
+        self.0.register_with_unit("member_silence", "Since a member last answered", Unit::Seconds, silence);
+    }
+
+    fn traffic(&mut self, app: &App) {
+        let traffic = &app.traffic;
+        self.count("requests_passed_on", "Requests handed to the leader", traffic.passed_on.get());
+        self.count("requests_taken", "Requests that other nodes handed to this one", traffic.taken.get());
+        self.count("link_failures", "Requests for which the leader could not be had", traffic.link_failures.get());
+        self.count("read_points", "Requests that waited for the newest state", traffic.read_points.get());
+        self.count("read_points_missed", "Those that waited in vain", traffic.read_points_missed.get());
+        self.count("node_connections_refused", "Connections closed at the node port", app.cluster.closed());
+    }
+
+    fn limits(&mut self, app: &App) {
+        self.level("connections", "Connections of clients", app.gate.connections());
+        let refused = &app.gate.refused;
+        self.count("connections_refused", "Connections closed: too many at once", refused.connections.get());
+        self.count("requests_over_rate", "Requests of sources over their rate", refused.rate.get());
+        self.count("bodies_refused", "Requests for whose body there was no room", refused.bodies.get());
+    }
+
+    fn grants(&mut self, app: &App) {
+        let events = Family::<Labels, Counter>::default();
+        for (event, count) in app.state::<GrantState>().counts.all() {
+            events.get_or_create(&vec![("event", event.to_owned())]).inc_by(count);
+        }
+        self.0.register("grant_events", "Grants that were made and presented, by what came of it", events);
+    }
+
+    fn proofs(&mut self, app: &App) {
+        let (failures, replays) = (Family::<Labels, Counter>::default(), Family::<Labels, Counter>::default());
+        for (step, count) in app.state::<Proofs>().failures() {
+            failures.get_or_create(&vec![("step", step.to_owned())]).inc_by(count);
+        }
+        replays.get_or_create(&vec![("kind", "dpop".to_owned())]).inc_by(app.state::<Proofs>().replayed.get());
+        self.0.register(
+            "dpop_failures",
+            "DPoP proofs that were refused, by the check that they did not pass",
+            failures,
+        );
+        self.0.register("replay_detected", "One-time things that came a second time", replays);
+        self.level("replay_store_entries", "DPoP proofs that are remembered", app.state::<Proofs>().remembered());
+    }
+
+    fn decisions(&mut self, worker: &Worker) {
+        let decisions = &worker.app.decisions;
+        let version = worker.tables().map_or(0, |tables| tables.rules.version);
+        self.level("policy_version", "The version of the rules in force", version);
+        self.count("rule_denies", "Requests that a rule forbade", decisions.forbidden.get());
+        self.count("rule_errors", "Those for which a rule could not be evaluated", decisions.failed.get());
+        let help = "Guards that would have refused a request in strict mode";
+        self.count("guard_would_deny", help, decisions.would_deny.get());
+        let help = "Requests for a mount that the tenant may not use";
+        self.count("tenant_mount_violation", help, decisions.other_mounts.get());
+    }
+
+    fn certificates(&mut self, app: &App) {
+        let ends = Family::<Labels, Gauge>::default();
+        let node = app.cluster.trust().map(|trust| trust.held().facts.until_s);
+        let api = app.tls.as_ref().and_then(|tls| tls.until_s());
+        for (of, until_s) in [("api", api), ("node", node)] {
+            if let Some(until_s) = until_s {
+                ends.get_or_create(&vec![("of", of.to_owned())]).set(until_s);
+            }
+        }
+        self.0.register_with_unit("certificate_end", "When a certificate of this node ends", Unit::Seconds, ends);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,28 @@
+//! Metrics of backups and rehearsals. They come from the replicated state, and are 0 until there is a value.
+
+use keyward_backup::status::BackupStatus;
+use keyward_core::runtime::worker::Worker;
+
+use super::Page;
+
+impl Page {
+    pub(super) fn backups(&mut self, worker: &Worker) {
+        // The other metrics report a state that cannot be read.
+        let Ok(status) = BackupStatus::load(worker.reader()) else { return };
+        let (time, bytes, seconds) =
+            status.last().map(|last| (last.time.seconds(), last.bytes, last.seconds)).unwrap_or_default();
+        self.level("backup_last_timestamp_seconds", "When the last finished backup began", time);
+        self.level("backup_last_size_bytes", "The size of the last backup", bytes);
+        self.level("backup_last_duration_seconds", "How long the last backup took", seconds);
+        let attempts = u64::from(status.failing(&worker.app).map_or(0, |failure| failure.attempts));
+        self.level("backup_failed_attempts", "Failed attempts of the schedule since its last success", attempts);
+        let overdue = u64::from(status.is_overdue(&worker.app));
+        self.level("backup_overdue", "Whether the schedule has made no backup for two intervals", overdue);
+
+        let (time, failed, seconds) =
+            status.rehearsal.map(|last| (last.time.seconds(), last.error.is_some(), last.seconds)).unwrap_or_default();
+        self.level("rehearsal_last_timestamp_seconds", "When the last rehearsal ended", time);
+        self.level("rehearsal_last_duration_seconds", "How long the last rehearsal took", seconds);
+        self.level("rehearsal_failed", "Whether the last rehearsal failed", u64::from(failed));
+    }
+}

@@ -1,0 +1,37 @@
+//! The same numbers in the older text of Prometheus, version 0.0.4, which everything understands that reads either.
+
+/// Turns OpenMetrics, as this server writes it, into that text: a metric is called there as its samples are, and nothing tells
+/// units or the end.
+pub(super) fn of_text(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    let mut help = "";
+    for line in text.lines() {
+        if let Some(told) = line.strip_prefix("# HELP ") {
+            help = told.split_once(' ').map_or("", |(_, help)| help);
+        } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|told| told.split_once(' ')) {
+            let (ending, kind) = match kind {
+                "counter" => ("_total", "counter"),
+                "info" => ("_info", "gauge"),
+                other => ("", other),
+            };
+            out += &format!("# HELP {name}{ending} {help}\n# TYPE {name}{ending} {kind}\n");
+        } else if !line.starts_with('#') {
+            out += line;
+            out.push('\n');
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn metrics_are_called_as_their_samples() {
+        let text = "# HELP k_a Of a.\n# TYPE k_a counter\nk_a_total 1\n# HELP k_b Of b.\n# TYPE k_b info\nk_b_info{x=\"y\"} 1\n\
+                    # HELP k_c_bytes Of c.\n# TYPE k_c_bytes gauge\n# UNIT k_c_bytes bytes\nk_c_bytes 2\n# EOF\n";
+        let plain = "# HELP k_a_total Of a.\n# TYPE k_a_total counter\nk_a_total 1\n\
+                     # HELP k_b_info Of b.\n# TYPE k_b_info gauge\nk_b_info{x=\"y\"} 1\n\
+                     # HELP k_c_bytes Of c.\n# TYPE k_c_bytes gauge\nk_c_bytes 2\n";
+        assert_eq!(crate::sys::metrics::plain::of_text(text), plain);
+    }
+}

@@ -1,0 +1,213 @@
+//! `POST sys/mounts/<path>`: a new mount.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::registry::Registry;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::engine::Stands;
+use keyward_core::tables::mounts::{Mount, accessor_of, current, put};
+use keyward_core::tables::rules::rows::Seen;
+use keyward_kv::KvConfig;
+use keyward_model::Id;
+use keyward_secrets::engines::{kv1, kv2};
+use keyward_wire::answer::Answer;
+use keyward_wire::json::Raw;
+
+use super::{check_place, check_reachable, plugin, shown};
+use crate::sys::mounts::config::Config;
+
+/// Options as given, as text; `None` where they are null.
+type Options = Option<BTreeMap<String, String>>;
+
+/// What `token_type` may say of an auth method.
+pub(super) const TOKEN_TYPES: [&str; 5] = ["", "default-service", "default-batch", "service", "batch"];
+
+/// Makes the mount that the request describes.
+///
+/// # Errors
+/// It describes none that can be; the place is taken.
+pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Result<Answer, Refusal> {
+    let mut mount = wanted(context, auth, place)?;
+    let entropy = context.worker.app.barrier.entropy();
+    mount.id = Id::random(entropy);
+    let prefix = if auth { "auth_" } else { "" };
+    mount.accessor = accessor_of(&format!("{prefix}{}", mount.type_name()), entropy);
+    let settled = match Registry::of(&context.worker.app).engine(&mount.kind).and_then(|engine| engine.elsewhere) {
+        Some(elsewhere) => {
+            mount.scheme = Some(elsewhere.scheme.into());
+            let store = context.params.map("store")?.unwrap_or_default();
+            Some((elsewhere.settle)(context, None, &store).await?)
+        }
+        None if context.params.get("store").is_some() => {
+            return Err(Refusal::malformed(format!(
+                "secrets of type \"{}\" stand in no other store",
+                mount.type_name()
+            )));
+        }
+        None => None,
+    };
+    check_rules(context.worker, place, mount.scheme())?;
+    let place = place.to_owned();
+    context
+        .write_answer(
+            |draft| {
+                let table = current(draft)?;
+                if let Some(taken) = table.iter().find(|m| m.path.starts_with(&place) || place.starts_with(&m.path)) {
+                    return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
+                }
+                if let Some(method) = Registry::of(&context.worker.app).engine(&mount.kind).filter(|_| auth) {
+                    formats::demand(draft, method.format)?;
+                }
+                let mut mount = mount.clone();
+                if let Some(settled) = &settled {
+                    settled.put(draft, &mut mount)?;
+                }
+                put(draft, &mount)
+            },
+            |()| Ok(Answer::no_content()),
+        )
+        .await
+}
+
+/// Makes sure that rules in force name the secrets of a mount at this place by its scheme.
+///
+/// # Errors
+/// They do not, and would hold no more.
+pub(super) fn check_rules(worker: &Worker, place: &str, scheme: &str) -> Result<(), Refusal> {
+    let (rules, keyring) = (Arc::clone(&worker.tables()?.rules), worker.app.barrier.keyring()?);
+    let mut seen = Seen { keyring: &keyring, reader: worker.reader() };
+    rules.check_scheme(&mut seen, place.trim_end_matches('/'), scheme)
+}
+
+/// The mount that the request describes, checked in the order of Vault.
+fn wanted(context: &Context<'_>, auth: bool, place: &str) -> Result<Mount, Refusal> {
+    let params = context.params;
+    let text = |name: &str| params.string(name).map(|text| text.unwrap_or_default().into_owned());
+    let flag = |name: &str| params.bool(name).map(|value| value.unwrap_or(false));
+    let object = params.map("config")?.filter(|text| text != "null");
+    let config = Config::of(object.as_deref().map(Raw::trusted), if auth { "auth" } else { "mount" })?;
+    if auth && !TOKEN_TYPES.contains(&config.token_type.as_str()) {
+        return Err(Refusal::malformed("invalid value for 'token_type'"));
+    }
+    let asked = match text("type")? {
+        kind if kind.is_empty() => return Err(Refusal::malformed("backend type must be specified as a string")),
+        kind if kind != "plugin" => kind,
+        _ if !config.plugin_name.is_empty() => config.plugin_name.clone(),
+        _ => text("plugin_name")?,
+    };
+    if asked.is_empty() {
+        return Err(Refusal::malformed("plugin_name must be provided for plugin backend"));
+    }
+    let mut options = options(context)?;
+    let name = settle_version(auth, &asked, &mut options)?;
+    refuse_other_version(auth, name, &config.plugin_version)?;
+    if !["", "hidden", "unauth"].contains(&config.listing_visibility.as_str()) {
+        return Err(Refusal::malformed(format!("invalid listing_visibility {}", config.listing_visibility)));
+    }
+    check_place(auth, place, name)?;
+    if auth && name == "token" {
+        return Err(Refusal::malformed("token credential backend cannot be instantiated"));
+    }
+    // The path is looked at before the type.
+    if let Some(taken) = context.worker.tables()?.mounts.conflict(place) {
+        return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
+    }
+    let kind = engine(Registry::of(&context.worker.app), auth, name, version(&options))?;
+    check_reachable(place, kind)?;
+    Ok(Mount {
+        id: Id::ZERO,
+        path: place.to_owned(),
+        kind: kind.into(),
+        engine: None,
+        description: text("description")?,
+        accessor: String::new(),
+        options,
+        default_lease_s: config.default_lease_s,
+        max_lease_s: config.max_lease_s,
+        force_no_cache: config.force_no_cache,
+        listing_visibility: config.listing_visibility,
+        local: flag("local")?,
+        seal_wrap: flag("seal_wrap")?,
+        external_entropy_access: flag("external_entropy_access")?,
+        lists: config.lists,
+        token_type: auth.then(|| token_type(config.token_type)),
+        lockout: None,
+        kv: (!auth).then(KvConfig::default),
+        closed: None,
+        moves: Vec::new(),
+        scheme: None,
+        told: 0,
+    })
+}
+
+/// None where the caller says null, empty where nothing is said.
+fn options(context: &Context<'_>) -> Result<Options, Refusal> {
+    let null = matches!(context.params.map("options"), Ok(Some(text)) if text == "null");
+    let given = context.params.pairs("options")?;
+    Ok(if null { None } else { Some(given.unwrap_or_default()) })
+}
+
+fn version(options: &Options) -> &str {
+    options.as_ref().and_then(|options| options.get("version")).map_or("", String::as_str)
+}
+
+/// The name of the type: `kv-v1` and `kv-v2` are `kv` with that version. No other type has versions.
+fn settle_version<'a>(auth: bool, asked: &'a str, options: &mut Options) -> Result<&'a str, Refusal> {
+    let settled = match asked {
+        "kv" if !auth => return Ok("kv"),
+        "kv-v1" if !auth => "1",
+        "kv-v2" if !auth => "2",
+        other if version(options).is_empty() => return Ok(other),
+        other => {
+            let what = if auth { "auth method" } else { "secrets engine" };
+            return Err(Refusal::malformed(format!("{what} \"{other}\" does not allow setting a version")));
+        }
+    };
+    options.get_or_insert_default().insert("version".into(), settled.into());
+    Ok("kv")
+}
+
+/// Only what is built in can be mounted.
+fn refuse_other_version(auth: bool, name: &str, asked: &str) -> Result<(), Refusal> {
+    if asked.is_empty() {
+        return Ok(());
+    }
+    let Some(version) = plugin::other_version(asked)? else { return Ok(()) };
+    let built_in = match (auth, name) {
+        (false, "kv" | "generic") => "secrets plugin kv",
+        (false, "cubbyhole") => "secrets plugin cubbyhole",
+        (true, "token") => "auth plugin token",
+        (_, other) => {
+            return Err(Refusal::malformed(format!("plugin not found in the catalog: {other}, version={version}")));
+        }
+    };
+    Err(Refusal::malformed(format!("cannot select non-builtin version of {built_in}")))
+}
+
+/// What a mount keeps of the `token_type` that is given.
+pub(super) fn token_type(given: String) -> String {
+    if given.is_empty() { "default-service".to_owned() } else { given }
+}
+
+fn engine(registry: &Registry, auth: bool, name: &str, version: &str) -> Result<&'static str, Refusal> {
+    match (auth, name, version) {
+        (false, "kv", "" | "1") => Ok(kv1::KIND),
+        (false, "kv", "2") => Ok(kv2::KIND),
+        (false, "kv", _) => Err(Refusal::malformed("nil backend of type \"kv\" returned from factory")),
+        (false, "generic", _) => Ok(kv1::GENERIC.kind),
+        (true, name, _) => {
+            let engine = registry.engine(name).filter(|engine| engine.stands == Stands::Auth);
+            engine.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, name))
+        }
+        (false, other, _) => {
+            let is_other = |engine: &&&Engine| engine.elsewhere.is_some_and(|elsewhere| elsewhere.name == other);
+            let found = registry.engines.iter().find(is_other);
+            found.map(|engine| engine.kind).ok_or_else(|| plugin::not_found(auth, other))
+        }
+    }
+}

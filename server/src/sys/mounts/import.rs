@@ -1,0 +1,186 @@
+//! Mounts that come from a Vault, and the lifetimes of its token store.
+
+use keyward_api::import::content;
+use keyward_api::import::content::Lifetimes;
+use keyward_core::authorization::secret::OperatorAuthorization;
+use keyward_core::error::Refusal;
+use keyward_core::identity::credentials;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::subjects::rows::Named;
+use keyward_core::pipeline::import::{At, Given, Importer, Prepared, mount_of, state_of, taken, unknown_form, waits};
+use keyward_core::pipeline::registry::Registry;
+use keyward_core::runtime::worker::Worker;
+use keyward_core::tables::engine::Stands;
+use keyward_core::tables::ledger::Fact;
+use keyward_core::tables::lock_rules::LockRules;
+use keyward_core::tables::mounts::{Mount, current, current_at, key_of};
+use keyward_core::tables::{ledger, mounts};
+use keyward_model::{Id, SecretBytes, Table};
+use keyward_secrets::engines::{kv1, kv2};
+use keyward_secrets::store::SecretStore;
+use keyward_state::Draft;
+
+use super::enable::{self, TOKEN_TYPES};
+use super::{LISTS, check_place, check_reachable, shown};
+
+/// A mount, by its UUID at the source.
+pub const MOUNT: Importer =
+    Importer { below: "mounts/", object: "imported mounts", look, prepare, remove, keeps_removals: false, tell: None };
+
+/// The lifetimes of the token store. Those of the system count as none.
+pub const TOKEN_STORE: Importer = Importer {
+    below: "auth/token/tune",
+    object: "imported mounts",
+    look: |draft, _| {
+        let found = current_at(draft, "auth/token/")?.map(|mount| lifetimes(&mount));
+        found.filter(|found| *found != Lifetimes::default()).as_ref().map(state_of).transpose()
+    },
+    prepare: |_, given| {
+        let wanted: Lifetimes = given.read()?;
+        Ok(Prepared { state: Some(state_of(&wanted)?), ..Prepared::new(move |draft| tune_tokens(draft, wanted)) })
+    },
+    remove: |draft, _| tune_tokens(draft, Lifetimes::default()),
+    keeps_removals: false,
+    tell: None,
+};
+
+/// The mount that an item describes, with a fresh id.
+///
+/// # Errors
+/// It describes none that can be.
+pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal> {
+    let auth = given.path.starts_with("auth/");
+    let stands = if auth { Stands::Auth } else { Stands::Secrets };
+    let engine = Registry::of(&worker.app).engine(&given.kind);
+    let engine =
+        engine.filter(|engine| engine.stands == stands && !engine.imports.is_empty()).ok_or_else(unknown_form)?;
+    if !given.path.ends_with('/') || given.path == "auth/" || !TOKEN_TYPES.contains(&given.token_type.as_str()) {
+        return Err(unknown_form());
+    }
+    check_place(auth, &given.path, engine.kind)?;
+    check_reachable(&given.path, engine.kind)?;
+    let mut lists = given.lists.clone();
+    lists.retain(|name, values| LISTS.contains(&name.as_str()) && !values.is_empty());
+    let usual = LockRules::default();
+    let or_usual = |given: i64, usual: i64| if given > 0 { given } else { usual };
+    let lockout = given.lockout.filter(|_| engine.locks).map(|given| LockRules {
+        threshold: if given.threshold > 0 { given.threshold } else { usual.threshold },
+        duration_s: or_usual(given.duration_s, usual.duration_s),
+        reset_s: or_usual(given.reset_s, usual.reset_s),
+        disabled: given.disabled,
+    });
+    Ok(Mount {
+        id: Id::random(worker.app.barrier.entropy()),
+        path: given.path.clone(),
+        kind: engine.kind.into(),
+        engine: Some(engine),
+        description: given.description.clone(),
+        accessor: given.accessor.clone(),
+        options: given.options.clone(),
+        default_lease_s: given.lifetimes.default_s,
+        max_lease_s: given.lifetimes.max_s,
+        force_no_cache: false,
+        listing_visibility: given.listing_visibility.clone(),
+        local: given.local,
+        seal_wrap: false,
+        external_entropy_access: false,
+        lists,
+        token_type: auth.then(|| enable::token_type(given.token_type.clone())),
+        lockout,
+        kv: (!auth).then_some(given.kv),
+        closed: None,
+        moves: Vec::new(),
+        scheme: None,
+        told: 0,
+    })
+}
+
+fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+    mount_of(draft, at, at.name)?.map(|mount| mount.encode().map(SecretBytes::new)).transpose()
+}
+
+fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let wanted = planned(at.worker, &given.read()?)?;
+    enable::check_rules(at.worker, &wanted.path, wanted.scheme())?;
+    Ok(Prepared::new(move |draft| put(draft, at, &wanted)))
+}
+
+/// An empty mount at its path becomes the imported one: a development server has `secret/`.
+fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal> {
+    let mut own = mount_of(draft, at, at.name)?;
+    for other in current(draft)? {
+        if own.as_ref().is_some_and(|own| own.id == other.id) {
+            continue;
+        }
+        let in_the_way = other.path.starts_with(&wanted.path) || wanted.path.starts_with(&other.path);
+        if in_the_way
+            && own.is_none()
+            && other.path == wanted.path
+            && is_alike(&other, wanted)
+            && is_empty(draft, &other)?
+        {
+            own = Some(Mount { kind: wanted.kind.clone(), ..other });
+        } else if in_the_way && Fact::Owns(other.id).get(draft, at.source)?.is_some() {
+            // The source has removed or moved that one, which goes first.
+            return Err(waits(format!("{} of an earlier snapshot is in its way", other.path)));
+        } else if in_the_way {
+            return Err(taken(format!("the path is in use here by {}", shown(&other))));
+        } else if other.accessor == wanted.accessor {
+            return Err(Refusal::malformed(format!("its accessor is in use here by {}", shown(&other))));
+        }
+    }
+    let mut mount = wanted.clone();
+    if let Some(own) = own {
+        own.serving()?;
+        if own.kind != wanted.kind {
+            return Err(Refusal::malformed(
+                "it has another version of KV here: disable it, and open the snapshot again",
+            ));
+        }
+        (mount.id, mount.moves) = (own.id, own.moves);
+    }
+    Fact::Mount(at.name).put(draft, at.source, Some(&mount.id.0))?;
+    Fact::Owns(mount.id).put(draft, at.source, Some(b""))?;
+    mounts::put(draft, &mount)
+}
+
+/// Its things are removed one by one before. What was made here keeps the mount.
+fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
+    let Some(mount) = mount_of(draft, at, at.name)? else { return Ok(()) };
+    if !is_empty(draft, &mount)? || !ledger::clear(draft, mount.id, &mut 0)? {
+        return Err(waits(format!("{} holds what was made or changed here: disable it if it is to go", mount.path)));
+    }
+    if mount.is_auth() {
+        credentials::end(draft, mount.id)?;
+    }
+    Fact::Mount(at.name).put(draft, at.source, None)?;
+    Fact::Owns(mount.id).put(draft, at.source, None)?;
+    Ok(draft.remove(Table::Mounts, &key_of(mount.id))?)
+}
+
+fn is_alike(one: &Mount, other: &Mount) -> bool {
+    let is_kv = |mount: &Mount| [kv1::KIND, kv2::KIND].contains(&&*mount.kind) && mount.scheme.is_none();
+    one.closed.is_none() && ((is_kv(one) && is_kv(other)) || (one.is_auth() && one.kind == other.kind))
+}
+
+fn is_empty(draft: &mut Draft<'_>, mount: &Mount) -> Result<bool, Refusal> {
+    #[expect(clippy::disallowed_methods, reason = "the caller has the right to `sys/import`")]
+    if !SecretStore::is_empty(draft, OperatorAuthorization::assume(mount.id))? {
+        return Ok(false);
+    }
+    for folder in [Named::Aliases, Named::Groups].map(|of| rows::places(draft.keyring(), of, mount.id)) {
+        if !draft.keys_below(Table::Subjects, &folder.0, None, 1)?.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(draft.keys_in_group(Table::Tokens, &mount.id.0, 1)?.is_empty())
+}
+
+fn lifetimes(mount: &Mount) -> Lifetimes {
+    Lifetimes { default_s: mount.default_lease_s, max_s: mount.max_lease_s }
+}
+
+fn tune_tokens(draft: &mut Draft<'_>, wanted: Lifetimes) -> Result<(), Refusal> {
+    let mount = current_at(draft, "auth/token/")?.ok_or_else(|| Refusal::internal("there is no token store"))?;
+    mounts::put(draft, &Mount { default_lease_s: wanted.default_s, max_lease_s: wanted.max_s, ..mount })
+}

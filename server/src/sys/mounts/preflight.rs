@@ -1,0 +1,71 @@
+//! What clients ask before they use a mount: `sys/internal/ui/mounts[/<path>]`.
+
+use keyward_policy::Operation;
+use keyward_wire::answer::Answer;
+use keyward_wire::fields::Field;
+use serde_json::{Map, Value, json};
+
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
+
+const PATH: Field = Field::captured("path");
+
+/// The mount that a path belongs to. Never 404: clients would take that for KV v1.
+///
+/// # Errors
+/// No token, or one that may do nothing there.
+pub(super) fn one(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    let session = context.session()?;
+    let path = if path.ends_with('/') { path.to_owned() } else { format!("{path}/") };
+    let refused = || {
+        Refusal::Forbidden(
+            format!(
+                "preflight capability check returned 403, please ensure client's policies grant access to path \"{path}\""
+            )
+            .into(),
+        )
+    };
+    let tables = context.worker.tables()?;
+    let (mount, rest) = tables.mounts.resolve(&path).ok_or_else(refused)?;
+    let rights = context.worker.rights(session)?;
+    // Rules permit what no ACL policy reaches.
+    let is_permitted =
+        || rights.others().is_some() && rights.permit(Operation::Read, &format!("{}data/{rest}", mount.path));
+    if !rights.reach(&mount.path) && !is_permitted() {
+        return Err(refused());
+    }
+    let mut info = mount.info();
+    info["path"] = json!(mount.path.strip_prefix("auth/").unwrap_or(&mount.path));
+    Ok(context.with_parameter_warnings(Answer::data(&info), &[PATH]))
+}
+
+/// All mounts that a token can reach, and those that are shown to everybody.
+///
+/// # Errors
+/// A token that is not valid.
+pub(super) fn all(context: &Context<'_>) -> Result<Answer, Refusal> {
+    if context.request.token().is_some() && context.permit.session().is_none() {
+        return Err(Refusal::Unauthenticated);
+    }
+    let tables = context.worker.tables()?;
+    let rights = context.permit.session().map(|session| context.worker.rights(session)).transpose()?;
+    let (mut auth, mut secret) = (Map::new(), Map::new());
+    for mount in tables.mounts.iter() {
+        let open = mount.listing_visibility == "unauth";
+        let info = match &rights {
+            Some(rights) if open || rights.reach(&mount.path) => mount.info(),
+            None if open => brief(mount),
+            _ => continue,
+        };
+        match mount.path.strip_prefix("auth/") {
+            Some(path) => auth.insert(path.to_owned(), info),
+            None => secret.insert(mount.path.clone(), info),
+        };
+    }
+    Ok(context.with_parameter_warnings(Answer::data(&json!({ "auth": auth, "secret": secret })), &[]))
+}
+
+fn brief(mount: &Mount) -> Value {
+    json!({ "type": mount.type_name(), "description": mount.description, "options": mount.options })
+}

@@ -1,0 +1,61 @@
+//! `sys/mounts/<path>/store`: where the secrets of a mount stand, if that is in another store.
+
+use std::sync::Arc;
+
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::provider::Elsewhere;
+use keyward_core::tables::mounts::{Mount, current_at, put};
+use keyward_wire::answer::Answer;
+use keyward_wire::gotext::quote;
+
+use super::place;
+
+/// The mount whose store is meant. `None`: there is no mount there, so that the path is that of a mount that ends with `store`.
+fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'static Elsewhere)>, Refusal> {
+    let place = place(false, path);
+    let tables = context.worker.tables()?;
+    let Some(mount) = tables.mounts.get(&place) else { return Ok(None) };
+    let elsewhere = Engine::of(mount).and_then(|engine| engine.elsewhere).ok_or_else(|| {
+        Refusal::malformed(format!("the secrets of {} stand here, and in no other store", quote(&place)))
+    })?;
+    mount.serving()?;
+    Ok(Some((Arc::clone(mount), elsewhere)))
+}
+
+/// Where the secrets stand and how the store is. No credential is shown.
+///
+/// # Errors
+/// They stand here; there is no such mount.
+pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    let Some((mount, elsewhere)) = mount(context, path)? else {
+        return super::read(context, false, &format!("{path}/store"));
+    };
+    let shown = (elsewhere.show)(context, &mount).await?;
+    Ok(context.with_parameter_warnings(Answer::data(&shown), &[]))
+}
+
+/// Sets other credentials or another address, once they work.
+///
+/// # Errors
+/// They do not; there is no such mount.
+pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
+    let Some((mount, elsewhere)) = mount(context, path)? else {
+        return super::change(context, false, &format!("{path}/store")).await;
+    };
+    let store = context.body_text().unwrap_or_default();
+    let settled = (elsewhere.settle)(context, Some(&mount), &store).await?;
+    let change = context.write_answer(
+        |draft| {
+            let now = current_at(draft, &mount.path)?.filter(|now| now.id == mount.id && now.told == mount.told);
+            let mut now =
+                now.ok_or_else(|| Refusal::Unavailable("the mount was changed meanwhile; try again".into()))?;
+            now.serving()?;
+            settled.put(draft, &mut now)?;
+            put(draft, &now)
+        },
+        |()| Ok(Answer::no_content()),
+    );
+    change.await
+}

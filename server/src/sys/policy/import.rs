@@ -1,0 +1,76 @@
+//! ACL policies that come from a Vault.
+
+use keyward_model::{SecretBytes, Table};
+use keyward_policy::DEFAULT_POLICY;
+use keyward_state::Draft;
+
+use super::write::NAME_BYTES_MAX;
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Importer;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::pipeline::import::state_of;
+use keyward_core::tables::policies;
+use keyward_core::tables::policies::Stored;
+use keyward_core::error::Refusal;
+use keyward_api::import::content::Policy;
+
+/// A policy, by the name that it has here.
+pub const POLICY: Importer = Importer {
+    below: "policies/acl/",
+    object: "imported policies",
+    look,
+    prepare,
+    remove,
+    keeps_removals: false,
+    tell: Some(|keys, at, _, facts| {
+        facts.object = Some("policy");
+        facts.resource_ref = Some(policies::reference(keys, at.name));
+    }),
+};
+
+/// `default` counts as absent while it has the text that it began with.
+fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
+    let found = policies::get(draft, at.name)?.filter(|found| at.name != "default" || found.text != DEFAULT_POLICY);
+    let Some(Stored { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found else {
+        return Ok(None);
+    };
+    state_of(&Policy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates }).map(Some)
+}
+
+/// A text that does not parse here is stored all the same. WHY: it may deny something, and then its holders must have no rights
+/// rather than those of their other policies.
+fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
+    let (name, policy): (_, Policy) = (at.name, given.read()?);
+    let is_built_in = matches!(name, "root" | "response-wrapping");
+    if is_built_in || name.is_empty() || name.len() > NAME_BYTES_MAX || name != name.trim().to_lowercase() {
+        return Err(Refusal::malformed("a policy cannot have this name here"));
+    }
+    let note = keyward_policy::parse(&policy.text).err().map(|error| error.to_string());
+    if let Some(why) = note.as_ref().filter(|_| name == "default") {
+        return Err(Refusal::malformed(why.clone()));
+    }
+    let note = note.map(|why| format!("whoever holds it has no rights until it is written anew: {why}"));
+    Ok(Prepared { state: Some(state_of(&policy)?), note, ..Prepared::new(move |draft| put(draft, name, &policy)) })
+}
+
+fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy) -> Result<(), Refusal> {
+    let mut next = Stored {
+        expires: policy.expires,
+        allow_slashes_in_templates: policy.allow_slashes_in_templates,
+        allow_wildcards_in_templates: policy.allow_wildcards_in_templates,
+        ..Stored::new(name, policy.text.clone(), draft.now())
+    };
+    if let Some(before) = policies::get(draft, name)? {
+        (next.version, next.versioned, next.cas_required) = (before.version + 1, before.versioned, before.cas_required);
+    }
+    policies::put(draft, &next)
+}
+
+fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
+    if at.name == "default" {
+        return put(draft, at.name, &Policy { text: DEFAULT_POLICY.to_owned(), ..Policy::default() });
+    }
+    let key = policies::key_of(draft.keyring(), at.name);
+    Ok(draft.remove(Table::Policies, &key)?)
+}

@@ -1,0 +1,167 @@
+//! `sys/quotas`: the settings of [rate-limit quotas](keyward_core::tables::quotas).
+
+use keyward_policy::Operation;
+use keyward_wire::answer::Answer;
+use serde_json::json;
+
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::pipeline::listing;
+use keyward_core::tables::quotas::Quota;
+use keyward_core::tables::quotas::Settings;
+use keyward_core::error::Refusal;
+
+/// Most quotas, and most exempt paths.
+const QUOTAS_MAX: usize = 256;
+/// Longest name or path, in bytes.
+const TEXT_BYTES_MAX: usize = 512;
+/// Longest interval and block, in seconds.
+const INTERVAL_MAX_S: i64 = 31 * 86_400;
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.quotas.config.read", at: "quotas/config", act: Act::Now(read_config), ..READ },
+    Endpoint {
+        name: "sys.quotas.config.write",
+        at: "quotas/config",
+        act: Act::Later(|context, _| Box::pin(write_config(context))),
+        ..WRITE
+    },
+    Endpoint {
+        name: "sys.quotas.list",
+        at: "quotas/rate-limit/",
+        verbs: &[Operation::List],
+        act: Act::Now(list),
+        ..READ
+    },
+    Endpoint { name: "sys.quotas.read", act: Act::Now(read), ..READ },
+    Endpoint { name: "sys.quotas.write", act: Act::Later(|context, name| Box::pin(write(context, name))), ..WRITE },
+    Endpoint {
+        name: "sys.quotas.delete",
+        verbs: &[Operation::Delete],
+        act: Act::Later(|context, name| Box::pin(delete(context, name))),
+        ..WRITE
+    },
+];
+
+const READ: Endpoint = Endpoint { at: "quotas/rate-limit/*", told: Told::system("quota"), ..Endpoint::READ };
+const WRITE: Endpoint = Endpoint { at: READ.at, told: Told::config("quota"), ..Endpoint::WRITE };
+
+fn read_config(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let tables = context.worker.tables()?;
+    let settings = &tables.quotas.settings;
+    Ok(Answer::data(&json!({
+        "enable_rate_limit_audit_logging": settings.audit,
+        "enable_rate_limit_response_headers": settings.headers,
+        "rate_limit_exempt_paths": settings.exempt,
+    })))
+}
+
+/// What is not given stays as it is.
+async fn write_config(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let audit = context.params.bool("enable_rate_limit_audit_logging")?;
+    let headers = context.params.bool("enable_rate_limit_response_headers")?;
+    let exempt = context.params.strings("rate_limit_exempt_paths")?;
+    if exempt.as_ref().is_some_and(|paths| paths.len() > QUOTAS_MAX) {
+        return Err(Refusal::malformed(format!("at most {QUOTAS_MAX} paths can be exempt")));
+    }
+    exempt.iter().flatten().try_for_each(|path| check_length(path))?;
+    edit(context, |settings| {
+        settings.audit = audit.unwrap_or(settings.audit);
+        settings.headers = headers.unwrap_or(settings.headers);
+        if let Some(paths) = &exempt {
+            let paths = paths.iter().map(|path| path.trim_start_matches('/')).filter(|path| !path.is_empty());
+            settings.exempt = paths.map(str::to_owned).collect();
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    listing::answer(context, context.worker.tables()?.quotas.settings.quotas.keys().cloned().collect())
+}
+
+fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let tables = context.worker.tables()?;
+    let quota = tables.quotas.settings.quotas.get(name).ok_or(Refusal::Absent)?;
+    Ok(Answer::data(&json!({
+        "block_interval": quota.block_s,
+        "inheritable": quota.path.is_empty(),
+        "interval": quota.interval_s,
+        "name": name,
+        "path": quota.path,
+        "rate": if quota.rate.fract() == 0.0 { json!(quota.rate as u64) } else { json!(quota.rate) },
+        "role": "",
+        "type": "rate-limit",
+    })))
+}
+
+/// Replaces the whole quota, as Vault does.
+async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    let text = |field: &str| context.params.string(field).map(Option::unwrap_or_default);
+    check_length(name)?;
+    if !text("role")?.is_empty() || !["", "ip"].contains(&&*text("group_by")?) {
+        return Err(Refusal::malformed("quotas count by path and source address: leave `role` and `group_by` out"));
+    }
+    let rate = text("rate")?.parse::<f64>().ok().filter(|rate| rate.is_finite() && *rate > 0.0);
+    let quota = Quota {
+        rate: rate.ok_or(Refusal::malformed("'rate' is invalid"))?,
+        interval_s: seconds(context, "interval")?.max(1),
+        block_s: seconds(context, "block_interval")?,
+        path: path(context, text("path")?.trim_matches('/'))?,
+    };
+    edit(context, |settings| {
+        settings.quotas.remove(name);
+        if let Some((other, _)) = settings.quotas.iter().find(|(_, other)| other.path == quota.path) {
+            let text = format!("quota rule with similar properties exists under the name \"{other}\"");
+            return Err(Refusal::malformed(text));
+        }
+        if settings.quotas.len() >= QUOTAS_MAX {
+            return Err(Refusal::malformed(format!("there are {QUOTAS_MAX} quotas: delete one first")));
+        }
+        settings.quotas.insert(name.to_owned(), quota.clone());
+        Ok(())
+    })
+    .await
+}
+
+async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
+    edit(context, |settings| {
+        settings.quotas.remove(name);
+        Ok(())
+    })
+    .await
+}
+
+async fn edit(context: &Context<'_>, change: impl Fn(&mut Settings) -> Result<(), Refusal>) -> Result<Answer, Refusal> {
+    context.write_answer(|draft| Settings::edit(draft, &change), |()| Ok(Answer::no_content())).await
+}
+
+fn path(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
+    check_length(given)?;
+    if given.strip_suffix('*').unwrap_or(given).contains('*') {
+        return Err(Refusal::malformed("`*` is allowed only at the end of the path"));
+    }
+    match context.worker.tables()?.mounts.resolve(given) {
+        Some((mount, "")) => Ok(mount.path.clone()),
+        None if !given.is_empty() => Err(Refusal::malformed(format!("invalid mount path \"{given}/\""))),
+        _ => Ok(given.to_owned()),
+    }
+}
+
+fn seconds(context: &Context<'_>, field: &str) -> Result<i64, Refusal> {
+    match context.params.duration(field)?.unwrap_or(0) {
+        seconds @ 0..=INTERVAL_MAX_S => Ok(seconds),
+        _ => Err(Refusal::malformed(format!("'{field}' must be at most {INTERVAL_MAX_S} seconds"))),
+    }
+}
+
+fn check_length(text: &str) -> Result<(), Refusal> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(Refusal::malformed(format!("names and paths of quotas have at most {TEXT_BYTES_MAX} bytes")));
+    }
+    Ok(())
+}

@@ -1,0 +1,348 @@
+//! Status of the node: `sys/health`, `sys/seal-status`, `sys/leader`, `sys/ha-status`, and other reads of an operator.
+
+use keyward_cluster::ceremony::Unsealing;
+use keyward_cluster::heads;
+use keyward_cluster::unseal::asker;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, SYS_READ};
+use keyward_core::runtime::pause;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Timestamp;
+use keyward_node::build;
+use keyward_peers::discovery::Discovery;
+use keyward_peers::rows;
+use keyward_peers::rows::NodeRow;
+use keyward_policy::Operation;
+use keyward_state::seal::{self, SealName, Seals};
+use keyward_wire::answer::Answer;
+use serde_json::{Value, json};
+
+/// The time at which a node leads that does not: Go's zero time, as clients of Vault expect it.
+const NEVER: &str = "0001-01-01T00:00:00Z";
+
+/// The family.
+pub const ENDPOINTS: &[Endpoint] = &[
+    Endpoint { name: "sys.health", at: "health", act: Act::Now(health), ..OWN },
+    Endpoint {
+        name: "sys.seal-status",
+        at: "seal-status",
+        act: Act::Now(|context, _| Ok(Answer::bare(200, &seal_status(context.worker)?))),
+        ..OWN
+    },
+    Endpoint {
+        name: "sys.leader",
+        at: "leader",
+        act: Act::Now(|context, _| Ok(Answer::bare(200, &leader(context.worker)?))),
+        ..OWN
+    },
+    Endpoint {
+        name: "sys.ha-status",
+        at: "ha-status",
+        runs: Runs::LeaderKnowsMost,
+        act: Act::Now(|context, _| Ok(told(context, Answer::injected(&ha_status(context.worker)?)))),
+        ..SYS_READ
+    },
+    Endpoint {
+        name: "sys.audit-key",
+        at: "audit-key",
+        act: Act::Now(|context, _| Ok(Answer::injected(&audit_key(context.worker)))),
+        ..SYS_READ
+    },
+    Endpoint {
+        name: "sys.audit-heads",
+        at: "audit-heads",
+        act: Act::Now(|context, _| Ok(Answer::data(&audit_heads(context.worker)?))),
+        ..SYS_READ
+    },
+    Endpoint {
+        name: "sys.config.cors",
+        at: "config/cors",
+        act: Act::Now(|context, _| Ok(told(context, Answer::injected(&json!({ "enabled": false }))))),
+        ..SYS_READ
+    },
+    Endpoint {
+        name: "sys.host-info",
+        at: "host-info",
+        act: Act::Now(|context, _| Ok(told(context, Answer::data(&host_info(context.worker))))),
+        ..SYS_READ
+    },
+    Endpoint {
+        name: "sys.config.ui.headers",
+        at: "config/ui/headers/*",
+        act: Act::Now(|_, _| Err(Refusal::Absent)),
+        ..SYS_READ
+    },
+    Endpoint { name: "sys.host-info.list", at: "host-info/", verbs: &[], ..SYS_READ },
+    Endpoint {
+        name: "sys.version-history",
+        at: "version-history/",
+        verbs: &[Operation::List],
+        act: Act::Now(|context, _| version_history(context)),
+        ..SYS_READ
+    },
+    Endpoint { name: "sys.version-history.read", at: "version-history", verbs: &[], ..SYS_READ },
+];
+
+/// What this node tells everybody of itself.
+const OWN: Endpoint = Endpoint { guard: Guard::Nothing, runs: Runs::ThisNode, ..SYS_READ };
+
+/// These paths take no parameters.
+fn told(context: &Context<'_>, answer: Answer) -> Answer {
+    context.with_parameter_warnings(answer, &[])
+}
+
+fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
+    let number = |name: &str, default: u16| match context.params.get(name) {
+        None => Ok(default),
+        Some(_) => {
+            let code = context.params.string(name).ok().flatten().and_then(|text| text.parse::<i64>().ok());
+            code.map(|code| u16::try_from(code.clamp(200, 599)).unwrap_or(default)).ok_or(Refusal::MalformedSilent)
+        }
+    };
+    let active = number("activecode", 200)?;
+    let sealed_code = number("sealedcode", 503)?;
+    let uninit = number("uninitcode", 501)?;
+    let standby_code = number("standbycode", 429)?;
+    let standby_ok = match context.params.get("standbyok") {
+        None => false,
+        Some(_) => context.params.bool("standbyok").map_err(|_| Refusal::MalformedSilent)?.unwrap_or(false),
+    };
+    let worker = context.worker;
+    let leads = worker.app.barrier.node().leads();
+    let installation = seal::installation(worker.reader())?;
+    let sealed = worker.app.barrier.is_sealed();
+    let status = match (&installation, sealed) {
+        (None, _) => uninit,
+        (Some(_), true) => sealed_code,
+        (Some(_), false) if leads => active,
+        (Some(_), false) => {
+            let code = if standby_ok { active } else { standby_code };
+            // Whoever takes a node that does not lead for a good one sends it requests, which it cannot answer by itself.
+            let leaderless = || worker.app.barrier.node().leadership().borrow().leader.is_none();
+            if code < 400 && leaderless() { sealed_code } else { code }
+        }
+    };
+    let standby = sealed || !leads;
+    let mode = if standby { "unknown" } else { "primary" };
+    let mut body = json!({
+        "initialized": installation.is_some(),
+        "sealed": sealed,
+        "standby": standby,
+        "performance_standby": false,
+        "replication_performance_mode": mode,
+        "replication_dr_mode": if standby { "unknown" } else { "disabled" },
+        "server_time_utc": worker.app.barrier.now().seconds(),
+        "version": build::API_VERSION,
+        "keyward_version": build::VERSION,
+    });
+    if let (Some(installation), false) = (installation, sealed) {
+        body["cluster_name"] = json!(worker.app.config.cluster.name);
+        body["cluster_id"] = json!(installation.cluster.to_uuid());
+    }
+    Ok(Answer::bare(status, &body))
+}
+
+/// `sys/seal-status`, which unseal answers, too.
+///
+/// # Errors
+/// The state database cannot be read.
+pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
+    let installation = seal::installation(worker.reader())?;
+    let seals = Seals::load(worker.reader())?;
+    let sealed = worker.app.barrier.is_sealed();
+    let main = seals.primary();
+    let beside_key_file = seals.of_shares().filter(|_| main == Some(SealName::KeyFile));
+    let shape = worker.app.state::<Unsealing>().seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
+    let (progress, nonce) = worker.app.state::<Unsealing>().progress();
+    let kind = main.map_or(worker.app.config.seal.kind.name(), SealName::as_str);
+    // Also before there are any, and where nobody asked for them: tools ask for recovery shares or for others by this.
+    let recovers = shape.is_some_and(|record| record.recovery) || kind == seal::KEY_FILE;
+    let mut status = json!({
+        "type": kind,
+        "initialized": installation.is_some(),
+        "sealed": sealed,
+        "t": shape.map_or(0, |record| record.threshold),
+        "n": shape.map_or(0, |record| record.shares),
+        "progress": progress,
+        "nonce": nonce,
+        "version": build::API_VERSION,
+        "build_date": "",
+        "commit_date": "",
+        "migration": false,
+        "recovery_seal": recovers,
+        "storage_type": "raft",
+        // The format in use is in an encrypted row: a sealed node does not know it.
+        "keyward_formats": { "known": build::FORMAT, "in_use": worker.tables().ok().map(|tables| tables.format) },
+        "keyward_version": build::VERSION,
+    });
+    status["keyward_seals"] = json!(seals.names());
+    if let Some(since) = worker.app.barrier.sealed_since() {
+        status["keyward_sealed_since"] = json!(since.rfc3339());
+    }
+    if let Some(report) = worker.app.cluster.discovery().and_then(Discovery::report) {
+        status["keyward_waiting"] = json!(report);
+    }
+    if recovers {
+        status["recovery_seal_type"] = json!("shamir");
+    }
+    if let Some(backup) = pause::paused_as_of(worker)? {
+        status["paused"] = json!(true);
+        status["restored_as_of"] = json!(Timestamp(0).plus_seconds(backup.seconds()).rfc3339());
+    }
+    if worker.app.config.seal.peer_unseal {
+        let stands = match sealed {
+            false => "on",
+            true if worker.app.cluster.hold.is_set() => "held",
+            true if asker::asks(worker) => "asking",
+            true => "idle",
+        };
+        status["keyward_peer_unseal"] = json!(stands);
+    }
+    if let (Some(installation), false) = (installation, sealed) {
+        status["cluster_name"] = json!(worker.app.config.cluster.name);
+        status["cluster_id"] = json!(installation.cluster.to_uuid());
+    }
+    Ok(status)
+}
+
+/// Who leads, and where clients and nodes reach it; without one, empty addresses.
+fn leader(worker: &Worker) -> Result<Value, Refusal> {
+    let node = worker.app.barrier.node();
+    let (status, leadership) = (node.status(), *node.leadership().borrow());
+    // Not the leader that was heard last: one that fell silent is none.
+    let row = leadership.leader.map(|leader| rows::node(worker.reader(), leader)).transpose()?.flatten();
+    let is_self = leadership.leads;
+    let (address, node_address) = match row {
+        Some(row) => (row.api_address, url_of(&row.node_address)),
+        None if is_self => (worker.app.address(), own_node_url(worker)),
+        None => (String::new(), String::new()),
+    };
+    let since = worker.app.cluster.tenure.since(leadership, worker.app.barrier.now());
+    Ok(json!({
+        "ha_enabled": true,
+        "is_self": is_self,
+        "active_time": since.map_or_else(|| NEVER.to_owned(), Timestamp::rfc3339),
+        "leader_address": address,
+        "leader_cluster_address": node_address,
+        "performance_standby": false,
+        "performance_standby_last_remote_wal": 0,
+        "raft_committed_index": status.committed.unwrap_or(0),
+        "raft_applied_index": status.applied.unwrap_or(0),
+    }))
+}
+
+/// The node port as a URL, as clients of Vault are told it.
+fn url_of(node_address: &str) -> String {
+    format!("https://{node_address}")
+}
+
+/// Where other nodes would reach this one; empty where it listens on every address.
+fn own_node_url(worker: &Worker) -> String {
+    worker.app.cluster.address().map(|address| url_of(&address)).unwrap_or_default()
+}
+
+/// What a verifier of the audit trail needs: the stream of this node, the public key that its checkpoints are signed with,
+/// and where on this machine its files are.
+fn audit_key(worker: &Worker) -> Value {
+    let journal = worker.app.journal();
+    let folder = std::path::absolute(worker.app.config.data.join("audit")).unwrap_or_default();
+    json!({ "stream": journal.stream(), "key": worker.app.audit_key(), "algorithm": "ed25519", "folder": folder })
+}
+
+/// Where the audit streams of all nodes stand, as each of them signed it.
+fn audit_heads(worker: &Worker) -> Result<Value, Refusal> {
+    let names = rows::nodes(worker.reader())?;
+    let shown = heads::all(worker.reader())?.into_iter().map(|(head, row)| {
+        let of_stream = |node: &NodeRow| head.stream.starts_with(&node.node.to_uuid());
+        let name = names.iter().find(|(_, node)| of_stream(node)).map(|(_, node)| node.name.clone());
+        json!({
+            "stream": head.stream,
+            "name": name,
+            "seq": head.seq,
+            "hash": hex::encode(head.hash),
+            "key": hex::encode(head.key),
+            "taken": row.taken.rfc3339(),
+            "checkpoint": head.text,
+        })
+    });
+    Ok(json!({ "heads": shown.collect::<Vec<_>>() }))
+}
+
+fn host_info(worker: &Worker) -> Value {
+    let (system, load) = (rustix::system::uname(), rustix::system::sysinfo());
+    let unit = u64::from(load.mem_unit);
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    json!({
+        "timestamp": worker.app.barrier.now().rfc3339(),
+        "host": {
+            "hostname": system.nodename().to_string_lossy(),
+            "os": system.sysname().to_string_lossy().to_lowercase(),
+            "kernelVersion": system.release().to_string_lossy(),
+            "kernelArch": system.machine().to_string_lossy(),
+            "uptime": load.uptime,
+        },
+        "cpu": (0..cores).map(|number| json!({ "cpu": number })).collect::<Vec<_>>(),
+        "memory": { "total": load.totalram * unit, "free": load.freeram * unit },
+    })
+}
+
+/// There was no other version yet.
+fn version_history(context: &Context<'_>) -> Result<Answer, Refusal> {
+    let installed = seal::installation(context.reader())?.map(|installation| installation.created.rfc3339());
+    let facts = json!({ "commit_date": "", "previous_version": null, "timestamp_installed": installed });
+    let answer = Answer::data(&json!({ "keys": [build::API_VERSION], "key_info": { build::API_VERSION: facts } }));
+    Ok(told(context, answer))
+}
+
+/// All members, as the leader knows them. A node that was never one of several shows itself.
+fn ha_status(worker: &Worker) -> Result<Value, Refusal> {
+    let node = worker.app.barrier.node();
+    let (status, members, now) = (node.status(), node.members(), worker.app.barrier.now());
+    let mut nodes: Vec<Value> = Vec::new();
+    for (number, row) in rows::nodes(worker.reader())? {
+        let heard_ms = members.iter().find(|member| member.node == number).and_then(|member| member.heard_ms);
+        let heard = heard_ms.filter(|_| number != status.node_id).map(|ms| {
+            Timestamp(now.0.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(1_000_000))).rfc3339()
+        });
+        // The version of the API is told by the build.
+        let is_this_build = row.version.as_deref() == Some(build::VERSION);
+        nodes.push(json!({
+            "hostname": row.name,
+            "api_address": row.api_address,
+            "cluster_address": url_of(&row.node_address),
+            "active_node": status.leader == Some(number),
+            "last_echo": heard,
+            "version": if number == status.node_id || is_this_build { build::API_VERSION } else { "" },
+            "keyward_version": row.version,
+        }));
+    }
+    if nodes.is_empty() {
+        nodes.push(json!({
+            "hostname": rustix::system::uname().nodename().to_string_lossy(),
+            "api_address": worker.app.address(),
+            "cluster_address": own_node_url(worker),
+            "active_node": true,
+            "last_echo": null,
+            "version": build::API_VERSION,
+            "keyward_version": build::VERSION,
+        }));
+    }
+    Ok(json!({ "nodes": nodes }))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::{ask, on_a_node};
+
+    #[test]
+    fn what_is_told_of_the_machine_stands_in_data_only() {
+        on_a_node(async |worker, _| {
+            for (method, path, member) in [("GET", "sys/host-info", "host"), ("LIST", "sys/version-history", "keys")] {
+                let (status, told) = ask(worker, "root", method, path, "").await;
+                assert_eq!(status, 200, "{told}");
+                assert!(!told["data"][member].is_null() && told.get(member).is_none(), "{told}");
+            }
+        });
+    }
+}

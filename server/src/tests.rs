@@ -1,0 +1,7 @@
+//! Tests of the feature crates that need a whole node, which only this crate can start.
+
+mod auth;
+mod backup;
+mod cluster;
+mod core;
+mod secrets;

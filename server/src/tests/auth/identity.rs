@@ -1,0 +1,319 @@
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use keyward_core::audit::record::Facts;
+use keyward_core::identity::subjects::admit::admit;
+use keyward_core::identity::token;
+use keyward_core::identity::token::{Origin, Token, TokenKind};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::{Id, Table};
+use serde_json::{Value, json};
+
+use crate::testing::{ask, on_a_node, records};
+
+/// The answer to what `root` asks, which must have this status.
+async fn root(worker: &Rc<Worker>, status: u16, method: &str, path: &str, body: Value) -> Value {
+    let (got, answer) = ask(worker, "root", method, path, &body.to_string()).await;
+    assert_eq!(got, status, "{method} {path} {body}: {answer}");
+    answer
+}
+
+/// The text of a refusal with 400.
+async fn refused(worker: &Rc<Worker>, path: &str, body: Value) -> String {
+    root(worker, 400, "POST", path, body).await["errors"][0].as_str().unwrap().to_owned()
+}
+
+/// Logs `name` in: the id of the entity, whose token is `text`.
+async fn log_in(worker: &Worker, name: &str, text: &str) -> Id {
+    let tables = worker.tables().unwrap();
+    let mount = tables.mounts.get("auth/token/").unwrap();
+    let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+    let write = worker.write(&facts, |draft| {
+        let (entity, _) = admit(draft, mount, name)?;
+        let policies = vec!["default".into()];
+        let token = Token::new(TokenKind::Service, "auth/token/create", policies, draft.now(), draft.entropy());
+        let key = token::key_of(draft.keyring(), text);
+        let login = Some(Origin { mount: mount.id, alias: name.to_owned() });
+        token::put(draft, &key, &Token { entity: Some(entity), login, ..token }, b"")?;
+        Ok(entity)
+    });
+    write.await.unwrap().0
+}
+
+async fn status(worker: &Rc<Worker>, token: &str, path: &str) -> u16 {
+    ask(worker, token, "GET", path, "").await.0
+}
+
+fn accessor(worker: &Worker) -> String {
+    worker.tables().unwrap().mounts.get("auth/token/").unwrap().accessor.clone()
+}
+
+#[test]
+fn a_running_token_has_at_once_what_its_entity_and_groups_have() {
+    on_a_node(async |worker, _| {
+        let text = r#"path "secret/data/{{identity.entity.name}}/*" { capabilities = ["create", "read"] }
+                      path "secret/data/{{identity.groups.names.crew.metadata.site}}" { capabilities = ["create"] }"#;
+        root(worker, 204, "POST", "sys/policies/acl/home", json!({ "policy": text })).await;
+        let (ann, bob) = (log_in(worker, "ann", "a").await, log_in(worker, "bob", "b").await);
+        assert_eq!(log_in(worker, "Ann", "a").await, ann, "a second log-in stands for the same entity");
+        for (id, name) in [(ann, "ann"), (bob, "bob")] {
+            root(worker, 204, "POST", &format!("identity/entity/id/{id}"), json!({ "name": name })).await;
+        }
+        let own = |name: &str| format!("secret/data/{name}/k");
+        assert_eq!(status(worker, "a", &own("ann")).await, 403);
+
+        let crew = json!({ "name": "crew", "member_entity_ids": [ann.to_uuid(), bob.to_uuid()], "metadata": { "site": "kiel" } });
+        let crew = root(worker, 200, "POST", "identity/group", crew).await["data"]["id"].clone();
+        let all = json!({ "name": "all", "policies": "home", "member_group_ids": [crew] });
+        root(worker, 200, "POST", "identity/group", all).await;
+        for (token, name, expected) in [("a", "ann", 404), ("a", "bob", 403), ("b", "bob", 404), ("b", "ann", 403)] {
+            assert_eq!(status(worker, token, &own(name)).await, expected, "{token} {name}");
+        }
+        let write = |site: &str| (format!("secret/data/{site}"), r#"{"data":{"a":"b"}}"#);
+        let (path, body) = write("kiel");
+        assert_eq!(ask(worker, "a", "POST", &path, body).await.0, 200);
+        let looked = ask(worker, "a", "GET", "auth/token/lookup-self", "").await.1;
+        assert_eq!(looked["data"]["identity_policies"], json!(["home"]));
+        assert_eq!(looked["data"]["policies"], json!(["default"]));
+        assert_eq!(looked["data"]["entity_id"], json!(ann.to_uuid()));
+        let record = records(worker).into_iter().rfind(|record| record["action"] == "read").unwrap();
+        assert_eq!(record["subject"], json!({ "type": "entity", "id": ann.to_uuid() }), "{record}");
+        assert!(record["auth"]["token_jti_hash"].is_string(), "{record}");
+
+        root(worker, 204, "POST", "identity/group/name/crew", json!({ "member_entity_ids": [bob.to_uuid()] })).await;
+        assert_eq!((status(worker, "a", &own("ann")).await, status(worker, "b", &own("bob")).await), (403, 404));
+        root(worker, 204, "POST", "identity/group/name/all", json!({ "policies": [] })).await;
+        assert_eq!(status(worker, "b", &own("bob")).await, 403);
+        root(worker, 204, "POST", "identity/entity/name/bob", json!({ "policies": ["home"] })).await;
+        assert_eq!(status(worker, "b", &own("bob")).await, 404);
+    });
+}
+
+#[test]
+fn a_disabled_entity_shuts_its_tokens_and_a_deleted_one_ends_them() {
+    on_a_node(async |worker, _| {
+        let ann = log_in(worker, "ann", "a").await;
+        let path = format!("identity/entity/id/{ann}");
+        for (disabled, expected) in [(true, 403), (false, 200), (true, 403)] {
+            root(worker, 204, "POST", &path, json!({ "disabled": disabled })).await;
+            let (got, answer) = ask(worker, "a", "GET", "auth/token/lookup-self", "").await;
+            assert_eq!(got, expected);
+            assert!(got == 200 || answer == json!({ "errors": ["permission denied"] }), "{answer}");
+            // An administrator still finds the token, and can revoke it.
+            root(worker, 200, "POST", "auth/token/lookup", json!({ "token": "a" })).await;
+            let may =
+                root(worker, 200, "POST", "sys/capabilities", json!({ "token": "a", "path": "cubbyhole/a" })).await;
+            assert_eq!(may["data"]["capabilities"][0] == "deny", disabled, "{may}");
+        }
+        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+        let tables = worker.tables().unwrap();
+        let mount = tables.mounts.get("auth/token/").unwrap();
+        worker.write(&facts, |draft| admit(draft, mount, "ann")).await.unwrap_err();
+
+        root(worker, 204, "DELETE", &path, json!({})).await;
+        assert_eq!(status(worker, "a", "auth/token/lookup-self").await, 403);
+        let again = log_in(worker, "ann", "b").await;
+        assert_ne!(again, ann);
+        assert_eq!(status(worker, "a", "auth/token/lookup-self").await, 403, "nobody else gets its tokens");
+    });
+}
+
+#[test]
+fn a_name_that_moved_takes_its_tokens_along_where_its_entity_is_shut() {
+    on_a_node(async |worker, _| {
+        log_in(worker, "dan", "d").await;
+        let other = root(worker, 200, "POST", "identity/entity", json!({ "name": "dan" })).await["data"]["id"].clone();
+        let alias = json!({ "name": "dan", "canonical_id": other, "mount_accessor": accessor(worker) });
+        let moved = ask(worker, "root", "POST", "identity/entity-alias", &alias.to_string()).await;
+        assert!(matches!(moved.0, 200 | 204), "{}", moved.1);
+        assert_eq!(status(worker, "d", "auth/token/lookup-self").await, 200);
+        root(worker, 204, "POST", "identity/entity/name/dan", json!({ "disabled": true })).await;
+        assert_eq!(status(worker, "d", "auth/token/lookup-self").await, 403);
+    });
+}
+
+#[test]
+fn merged_entities_are_one() {
+    on_a_node(async |worker, _| {
+        let (ann, other) = (log_in(worker, "ann", "a").await, log_in(worker, "anna", "b").await);
+        let group = json!({ "name": "g", "policies": "crew", "member_entity_ids": other.to_uuid() });
+        root(worker, 200, "POST", "identity/group", group).await;
+        let merge = |keep: Value| {
+            let (from, to) = ([other.to_uuid()], ann.to_uuid());
+            json!({ "from_entity_ids": from, "to_entity_id": to, "conflicting_alias_ids_to_keep": keep })
+        };
+        let text = refused(worker, "identity/entity/merge", merge(json!([]))).await;
+        assert!(text.contains("`ann`") && text.contains("`anna`"), "{text}");
+        let path = format!("identity/entity/id/{other}");
+        let alias = root(worker, 200, "GET", &path, json!({})).await["data"]["aliases"][0]["id"].clone();
+        root(worker, 204, "POST", "identity/entity/merge", merge(json!([alias]))).await;
+
+        root(worker, 404, "GET", &path, json!({})).await;
+        for token in ["a", "b"] {
+            let looked = ask(worker, token, "GET", "auth/token/lookup-self", "").await.1;
+            assert_eq!(looked["data"]["identity_policies"], json!(["crew"]), "{token}");
+        }
+        assert_eq!(log_in(worker, "anna", "c").await, ann);
+        assert_ne!(log_in(worker, "ann", "d").await, ann, "its alias went");
+        let merged = root(worker, 200, "GET", &format!("identity/entity/id/{ann}"), json!({})).await;
+        assert_eq!(merged["data"]["merged_entity_ids"], json!([other.to_uuid()]));
+        assert_eq!(merged["data"]["aliases"][0]["merged_from_canonical_ids"], json!([other.to_uuid()]));
+        root(worker, 204, "DELETE", "identity/entity/name/none", json!({})).await;
+        root(worker, 204, "DELETE", &format!("identity/entity/id/{ann}"), json!({})).await;
+        assert_eq!(status(worker, "b", "auth/token/lookup-self").await, 403);
+    });
+}
+
+#[test]
+fn wrong_groups_and_aliases_are_refused_and_leave_nothing() {
+    on_a_node(async |worker, _| {
+        let made = async |path: &str, body: Value| root(worker, 200, "POST", path, body).await["data"]["id"].clone();
+        let entity = made("identity/entity", json!({ "name": "e" })).await;
+        let inner = made("identity/group", json!({ "name": "inner" })).await;
+        let outer = made("identity/group", json!({ "name": "outer", "member_group_ids": [inner] })).await;
+        let external = made("identity/group", json!({ "name": "x", "type": "external" })).await;
+        let mount = accessor(worker);
+        let nobody = Id::ZERO.to_uuid();
+        for (path, body, text) in [
+            ("entity", json!({ "name": "r", "policies": ["a", "Root"] }), "policies cannot contain root"),
+            ("group", json!({ "name": "r", "policies": "root" }), "policies cannot contain root"),
+            ("entity", json!({ "name": "E" }), "entity name is already in use"),
+            ("entity", json!({ "id": nobody }), "entity not found from id"),
+            ("group/name/inner", json!({ "member_group_ids": [outer] }), "a group cannot be in itself"),
+            ("group/name/inner", json!({ "member_group_ids": [inner] }), "a group cannot be in itself"),
+            ("group/name/inner", json!({ "member_entity_ids": ["none"] }), "invalid entity ID \"none\""),
+            ("group", json!({ "name": "new", "member_entity_ids": [nobody] }), "invalid entity ID"),
+            (
+                "group",
+                json!({ "name": "new", "type": "external", "member_entity_ids": [entity] }),
+                "member entities can't",
+            ),
+            ("group/name/inner", json!({ "type": "external" }), "group type cannot be changed"),
+            (
+                "entity-alias",
+                json!({ "name": "n", "mount_accessor": mount, "canonical_id": nobody }),
+                "invalid canonical ID",
+            ),
+            (
+                "group-alias",
+                json!({ "name": "n", "mount_accessor": mount, "canonical_id": inner }),
+                "alias can't be set",
+            ),
+            ("lookup/entity", json!({ "alias_name": "n" }), "both 'alias_name'"),
+            ("lookup/group", json!({}), "query parameter not supplied"),
+        ] {
+            let got = refused(worker, &format!("identity/{path}"), body.clone()).await;
+            assert!(got.starts_with(text), "{path} {body}: {got}");
+        }
+        root(worker, 404, "GET", "identity/group/name/new", json!({})).await;
+
+        let alias = json!({ "name": "Ann", "mount_accessor": mount, "canonical_id": entity });
+        made("identity/entity-alias", alias).await;
+        assert_eq!(log_in(worker, "ann", "a").await.to_uuid(), entity);
+        let alias = json!({ "name": "admins", "mount_accessor": mount, "canonical_id": external });
+        made("identity/group-alias", alias).await;
+        let found = json!({ "alias_name": "admins", "alias_mount_accessor": mount });
+        assert_eq!(root(worker, 200, "POST", "identity/lookup/group", found).await["data"]["name"], "x");
+        for group in ["inner", "outer", "x"] {
+            root(worker, 204, "DELETE", &format!("identity/group/name/{group}"), json!({})).await;
+        }
+        root(worker, 204, "POST", "identity/entity/batch-delete", json!({ "entity_ids": [entity] })).await;
+        assert_eq!(worker.reader().count(Table::Subjects).unwrap(), 0);
+    });
+}
+
+#[test]
+fn a_group_alias_without_a_group_gets_a_new_one_once() {
+    on_a_node(async |worker, _| {
+        let mount = worker.tables().unwrap().mounts.get("auth/token/").unwrap().accessor.clone();
+        let alias = json!({ "name": "admins", "mount_accessor": mount });
+        let made = root(worker, 200, "POST", "identity/group-alias", alias.clone()).await["data"].clone();
+        assert_eq!(root(worker, 200, "POST", "identity/group-alias", alias).await["data"], made);
+        let path = format!("identity/group/id/{}", made["canonical_id"].as_str().unwrap());
+        let group = root(worker, 200, "GET", &path, json!({})).await["data"].clone();
+        assert_eq!((&group["type"], &group["alias"]["id"]), (&json!("external"), &made["id"]));
+    });
+}
+
+#[test]
+fn lists_come_in_pages() {
+    on_a_node(async |worker, _| {
+        root(worker, 404, "LIST", "identity/entity/id", json!({})).await;
+        let names = ["ann", "Bea", "carl", "Dora", "emil"];
+        for name in names {
+            root(worker, 200, "POST", "identity/entity", json!({ "name": name })).await;
+            root(worker, 200, "POST", "identity/group", json!({ "name": name })).await;
+        }
+        for kind in ["entity", "group"] {
+            for by in ["name", "id"] {
+                let path = format!("identity/{kind}/{by}");
+                let all = root(worker, 200, "LIST", &path, json!({})).await["data"].clone();
+                let keys = all["keys"].as_array().unwrap();
+                assert_eq!(keys.len(), names.len());
+                assert!(by == "id" || *keys == names.map(Value::from), "{keys:?}");
+                let (mut seen, mut after) = (Vec::new(), String::new());
+                loop {
+                    let (status, page) =
+                        ask(worker, "root", "LIST", &format!("{path}?limit=2&after={after}"), "").await;
+                    if status == 404 {
+                        break;
+                    }
+                    let page = page["data"]["keys"].as_array().unwrap().clone();
+                    assert!(page.len() <= 2);
+                    after = page.last().unwrap().as_str().unwrap().to_owned();
+                    seen.extend(page);
+                }
+                assert_eq!(seen, *keys);
+                let other = if by == "name" { "id" } else { "name" };
+                assert!(all["key_info"][keys[0].as_str().unwrap()][other].is_string(), "{all}");
+            }
+        }
+        let mounts = root(worker, 200, "GET", "sys/mounts", json!({})).await;
+        assert_eq!(mounts["data"]["identity/"]["type"], "identity");
+        let wanted = json!({ "audit_non_hmac_request_keys": ["a"] });
+        root(worker, 204, "POST", "sys/mounts/identity/tune", wanted).await;
+        let tuned = root(worker, 200, "GET", "sys/mounts", json!({})).await;
+        assert_eq!(tuned["data"]["identity/"]["accessor"], mounts["data"]["identity/"]["accessor"]);
+        assert_eq!(tuned["data"]["identity/"]["config"]["audit_non_hmac_request_keys"], json!(["a"]));
+    });
+}
+
+#[test]
+fn a_method_that_is_disabled_leaves_no_aliases_behind() {
+    on_a_node(async |worker, _| {
+        root(worker, 204, "POST", "sys/auth/up", json!({ "type": "userpass" })).await;
+        let mount = worker.tables().unwrap().mounts.get("auth/up/").unwrap().accessor.clone();
+        for number in 0..300 {
+            let alias = json!({ "name": format!("n{number}"), "mount_accessor": mount });
+            root(worker, 200, "POST", "identity/entity-alias", alias).await;
+        }
+        let group = json!({ "name": "x", "type": "external" });
+        let group = root(worker, 200, "POST", "identity/group", group).await["data"]["id"].clone();
+        let alias = json!({ "name": "admins", "mount_accessor": mount, "canonical_id": group });
+        root(worker, 200, "POST", "identity/group-alias", alias).await;
+
+        root(worker, 204, "DELETE", "sys/auth/up", json!({})).await;
+        root(worker, 404, "LIST", "identity/entity-alias/id", json!({})).await;
+        root(worker, 404, "LIST", "identity/group-alias/id", json!({})).await;
+        assert_eq!(root(worker, 200, "GET", "identity/group/name/x", json!({})).await["data"]["alias"], json!({}));
+        let left = root(worker, 200, "LIST", "identity/entity/id", json!({})).await;
+        assert_eq!(left["data"]["keys"].as_array().unwrap().len(), 300);
+    });
+}
+
+#[test]
+fn a_token_role_says_whom_its_tokens_may_stand_for() {
+    on_a_node(async |worker, _| {
+        let role = json!({ "allowed_entity_aliases": ["Ci-*"], "orphan": true });
+        root(worker, 204, "POST", "auth/token/roles/ci", role).await;
+        let made = async |alias: &str| {
+            let made = root(worker, 200, "POST", "auth/token/create/ci", json!({ "entity_alias": alias })).await;
+            made["auth"]["entity_id"].clone()
+        };
+        let entity = made("ci-web").await;
+        assert_eq!(made("CI-Web").await, entity);
+        assert_ne!(made("ci-api").await, entity);
+        let text = refused(worker, "auth/token/create/ci", json!({ "entity_alias": "ann" })).await;
+        assert_eq!(text, "invalid 'entity_alias' value");
+    });
+}

@@ -1,0 +1,34 @@
+use http::HeaderValue;
+use std::rc::Rc;
+
+use keyward_core::pipeline::pep;
+use crate::testing::{ask, on_a_node, request};
+
+#[test]
+fn the_last_root_token_is_spared_for_whoever_asks_for_that() {
+    on_a_node(async |worker, _| {
+        let revoke = async |path: &str, body: &str, spare: bool| {
+            let mut asked = request(worker, "root", "PUT", path, body);
+            if spare {
+                asked.headers.insert(keyward_auth::token::last_root::SPARE, HeaderValue::from_static("true"));
+            }
+            let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+            (answer.status, String::from_utf8(answer.body(keyward_model::Id::ZERO)).unwrap())
+        };
+        let create = async |path: &str| ask(worker, "root", "POST", path, r#"{"id":"other"}"#).await;
+        let other = r#"{"token":"other"}"#;
+
+        let (status, text) = revoke("auth/token/revoke-self", "{}", true).await;
+        assert!(status == 400 && text.contains("the last token with the policy root\""), "{status} {text}");
+        // A child is a root token, too, and ends with its parent.
+        assert_eq!(create("auth/token/create").await.0, 200);
+        let (status, text) = revoke("auth/token/revoke-self", "{}", true).await;
+        assert!(status == 400 && text.contains("a token that was made with it ends with it"), "{status} {text}");
+        assert_eq!(revoke("auth/token/revoke", other, true).await.0, 204, "its parent stays");
+
+        assert_eq!(create("auth/token/create-orphan").await.0, 200);
+        assert_eq!(revoke("auth/token/revoke-self", "{}", true).await.0, 204, "the orphan stays");
+        assert_eq!(ask(worker, "other", "PUT", "auth/token/revoke-self", "{}").await.0, 204, "nobody asked");
+    });
+}
+

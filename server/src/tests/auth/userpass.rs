@@ -1,0 +1,159 @@
+use std::rc::Rc;
+
+use keyward_core::runtime::worker::Worker;
+use serde_json::{Value, json};
+
+use crate::testing::{ask, on_a_node, records};
+
+async fn write(worker: &Rc<Worker>, path: &str, body: Value) -> (u16, Value) {
+    ask(worker, "root", "POST", path, &body.to_string()).await
+}
+
+async fn enable(worker: &Rc<Worker>) {
+    assert_eq!(write(worker, "sys/auth/people", json!({ "type": "userpass" })).await.0, 204);
+}
+
+async fn login(worker: &Rc<Worker>, name: &str, password: &str) -> (u16, Value) {
+    let body = json!({ "password": password }).to_string();
+    ask(worker, "", "POST", &format!("auth/people/login/{name}"), &body).await
+}
+
+#[test]
+fn a_password_becomes_a_token_and_is_nowhere_kept() {
+    on_a_node(async |worker, _| {
+        enable(worker).await;
+        let ann = json!({ "password": "correct horse", "token_policies": "app", "token_ttl": "1h" });
+        assert_eq!(write(worker, "auth/people/users/Ann", ann).await, (204, Value::Null));
+        let (status, told) = login(worker, "ANN", "correct horse").await;
+        let auth = &told["auth"];
+        assert_eq!(
+            (status, &auth["policies"], &auth["lease_duration"]),
+            (200, &json!(["app", "default"]), &json!(3600))
+        );
+        let token = auth["client_token"].as_str().unwrap();
+        let (_, own) = ask(worker, token, "GET", "auth/token/lookup-self", "").await;
+        assert_eq!((&own["data"]["display_name"], &own["data"]["orphan"]), (&json!("people-ann"), &json!(true)));
+
+        let (status, told) = login(worker, "ann", "correct horsf").await;
+        assert_eq!((status, told["errors"][0].as_str()), (400, Some("invalid username or password")));
+        let wrong = records(worker).pop().unwrap();
+        assert_eq!((&wrong["event"], &wrong["outcome"]), (&json!("AUTH_FAILURE"), &json!("deny")), "{wrong}");
+        let told = (&wrong["auth"]["method"], &wrong["subject"]["type"], &wrong["code"]);
+        assert_eq!(told, (&json!("userpass"), &json!("alias"), &json!("AUTH_FAILED")), "{wrong}");
+        let all = records(worker);
+        let right = all.iter().find(|record| record["event"] == "AUTH_SUCCESS").unwrap();
+        let told = (&right["auth"]["method"], &right["subject"]["type"], &right["outcome"]);
+        assert_eq!(told, (&json!("userpass"), &json!("entity"), &json!("success")), "{right}");
+        let unknown = login(worker, "nobody", "correct horse").await;
+        assert_eq!(unknown, (status, json!({ "errors": ["invalid username or password"] })));
+        assert_eq!(login(worker, "ann", "").await.0, 400);
+        assert_eq!(login(worker, "a@b", "x").await.1["errors"][0], "unsupported path");
+    });
+}
+
+#[test]
+fn a_hash_of_another_server_is_replaced_when_its_password_is_known() {
+    on_a_node(async |worker, _| {
+        enable(worker).await;
+        let mount = worker.tables().unwrap().mounts.get("auth/people/").unwrap().id;
+        let is_current =
+            || keyward_auth::userpass::user::find(worker, mount, "eve").unwrap().unwrap().password().is_current();
+        let hash = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
+        for (body, text) in [
+            (json!({}), "must provide either password or password_hash"),
+            (
+                json!({ "password": "x", "password_hash": hash }),
+                "only one of password or password_hash may be provided",
+            ),
+            (json!({ "password_hash": "x" }), "password_hash is not a valid bcrypt hash"),
+            (json!({ "password": "x".repeat(4097) }), "a password has 4096 bytes at most"),
+        ] {
+            assert_eq!(write(worker, "auth/people/users/eve", body).await, (400, json!({ "errors": [text] })));
+        }
+        assert_eq!(write(worker, "auth/people/users/eve", json!({ "password_hash": hash })).await.0, 204);
+        assert_eq!(login(worker, "eve", "U*V").await.0, 400);
+        assert!(!is_current());
+        assert_eq!(login(worker, "eve", "U*U").await.0, 200);
+        assert!(is_current());
+        assert_eq!(login(worker, "eve", "U*U").await.0, 200);
+    });
+}
+
+#[test]
+fn a_token_is_renewed_by_its_user_as_that_is_now() {
+    on_a_node(async |worker, _| {
+        enable(worker).await;
+        let user = "auth/people/users/ann";
+        let settings = json!({ "password": "x", "token_policies": "a", "token_ttl": 600 });
+        assert_eq!(write(worker, user, settings).await.0, 204);
+        let (_, told) = login(worker, "ann", "x").await;
+        let token = told["auth"]["client_token"].as_str().unwrap();
+        let renew = async || ask(worker, token, "POST", "auth/token/renew-self", "{}").await;
+        assert_eq!(write(worker, user, json!({ "token_ttl": 300 })).await.0, 204);
+        assert_eq!(renew().await.1["auth"]["lease_duration"], 300);
+        assert_eq!(write(worker, user, json!({ "token_policies": "a,b" })).await.0, 204);
+        let (status, told) = renew().await;
+        assert_eq!(status, 500);
+        assert!(told["errors"][0].as_str().unwrap().contains("policies have changed, not renewing"), "{told}");
+        assert_eq!(ask(worker, "root", "DELETE", user, "").await.0, 204);
+        let (status, told) = renew().await;
+        assert_eq!(status, 400);
+        assert!(told["errors"][0].as_str().unwrap().contains("failed to renew entry"), "{told}");
+        assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200, "it lives on until its end");
+    });
+}
+
+#[test]
+fn a_method_that_is_disabled_takes_its_tokens_along() {
+    on_a_node(async |worker, _| {
+        enable(worker).await;
+        assert_eq!(
+            write(worker, "auth/people/users/ann", json!({ "password": "x", "token_policies": "p" })).await.0,
+            204
+        );
+        let policy = json!({ "policy": "path \"auth/token/create\" { capabilities = [\"update\"] }" });
+        assert_eq!(write(worker, "sys/policies/acl/p", policy).await.0, 204);
+        let (_, told) = login(worker, "ann", "x").await;
+        let token = told["auth"]["client_token"].as_str().unwrap();
+        let (_, told) = ask(worker, token, "POST", "auth/token/create", "{}").await;
+        let child = told["auth"]["client_token"].as_str().unwrap();
+        assert_eq!(write(worker, "sys/remount", json!({ "from": "auth/people", "to": "auth/staff" })).await.0, 200);
+        for token in [token, child] {
+            assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200);
+        }
+        assert_eq!(ask(worker, "root", "DELETE", "sys/auth/staff", "").await.0, 204);
+        for token in [token, child] {
+            assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 403);
+        }
+        enable(worker).await;
+        assert_eq!(login(worker, "ann", "x").await.0, 400, "another mount has no users of the one before");
+    });
+}
+
+#[test]
+fn a_locked_name_is_listed_and_released() {
+    on_a_node(async |worker, clock| {
+        enable(worker).await;
+        assert_eq!(write(worker, "auth/people/users/ann", json!({ "password": "x" })).await.0, 204);
+        let rules = json!({ "user_lockout_config": { "lockout_threshold": "2", "lockout_duration": "1m" } });
+        assert_eq!(write(worker, "sys/auth/people/tune", rules).await, (204, Value::Null));
+        let (_, tuned) = ask(worker, "root", "GET", "sys/auth/people/tune", "").await;
+        assert_eq!((&tuned["user_lockout_threshold"], &tuned["user_lockout_duration"]), (&json!(2), &json!(60)));
+        for name in ["ann", "nobody"] {
+            for status in [400, 400, 403] {
+                assert_eq!(login(worker, name, "wrong").await.0, status, "{name}");
+            }
+        }
+        assert_eq!(login(worker, "Ann", "x").await, (403, json!({ "errors": ["permission denied"] })));
+        let (_, told) = ask(worker, "root", "GET", "sys/locked-users", "").await;
+        let mount = &told["data"]["by_namespace"][0]["mount_accessors"][0];
+        assert_eq!((&mount["alias_identifiers"], &told["data"]["total"]), (&json!(["ann", "nobody"]), &json!(2)));
+        let accessor = mount["mount_accessor"].as_str().unwrap();
+        assert!(accessor.starts_with("auth_userpass_"), "{accessor}");
+        assert_eq!(write(worker, &format!("sys/locked-users/{accessor}/unlock/ann"), json!({})).await.0, 204);
+        assert_eq!(login(worker, "ann", "x").await.0, 200);
+        assert_eq!(login(worker, "nobody", "x").await.0, 403);
+        clock.advance(61);
+        assert_eq!(login(worker, "nobody", "x").await.0, 400);
+    });
+}

@@ -1,0 +1,3 @@
+//! Tests of `keyward-backup` that need a whole node.
+
+mod restore;

@@ -1,0 +1,8 @@
+//! Tests of `keyward-cluster` that need a whole node.
+
+mod endpoints;
+mod generate_root;
+mod heads;
+mod key_rotation;
+mod members;
+mod unseal;

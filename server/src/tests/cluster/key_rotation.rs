@@ -1,0 +1,34 @@
+use std::cell::RefCell;
+
+use keyward_cluster::jobs::key_rotation::*;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::keyring::{Rotated, Settings};
+use keyward_core::runtime::worker::Worker;
+use keyward_model::event::EventKind;
+
+use crate::testing::{ask, on_a_node};
+
+#[test]
+fn the_keyring_is_rotated_when_its_time_has_come() {
+    on_a_node(async |worker, clock| {
+        let epoch = || worker.app.barrier.keyring().unwrap().active_epoch();
+        let config = "sys/rotate/config";
+        assert_eq!(ask(worker, "root", "POST", config, r#"{"interval":"24h"}"#).await.0, 204);
+        assert_eq!(ask(worker, "root", "PUT", "secret/data/a", r#"{"data":{"k":"v"}}"#).await.0, 200);
+        clock.advance(86_400);
+        assert!(!turn(worker).await.unwrap());
+        clock.advance(1);
+        assert!(turn(worker).await.unwrap());
+        assert_eq!(epoch(), 2);
+        assert!(!turn(worker).await.unwrap(), "once");
+        assert_eq!(ask(worker, "root", "GET", "secret/data/a", "").await.1["data"]["data"]["k"], "v");
+
+        assert_eq!(ask(worker, "root", "POST", config, r#"{"enabled":false}"#).await.0, 204);
+        clock.advance(10 * 86_400);
+        assert!(!turn(worker).await.unwrap(), "it is off");
+        assert_eq!(ask(worker, "root", "POST", config, r#"{"enabled":true}"#).await.0, 204);
+        assert!(turn(worker).await.unwrap());
+        assert_eq!(epoch(), 3);
+    });
+}

@@ -1,0 +1,13 @@
+//! Tests of `keyward-core` that need a whole node.
+
+mod app;
+mod batch_tokens;
+mod formats;
+mod idempotency;
+mod keyring;
+mod lockout;
+mod login;
+mod pep;
+mod rules;
+mod sender;
+mod token_reaper;

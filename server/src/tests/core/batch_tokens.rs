@@ -1,0 +1,178 @@
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::rc::Rc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_core::audit::record::Facts as Recorded;
+use keyward_core::audit::token_name::SessionName;
+use keyward_core::error::Refusal;
+use keyward_core::formats;
+use keyward_core::identity::token::batch::*;
+use keyward_core::identity::token::{Origin, Token, TokenKind};
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::Keyring;
+use keyward_model::{Clock as _, Id, Secret, SeededEntropy, Table, Timestamp};
+use keyward_peers::rows;
+use keyward_peers::rows::NodeRow;
+use keyward_state::Draft;
+use keyward_state::tenant::Tenant;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::testing::{ask, on_a_node, records};
+
+/// A batch token of `parent`.
+async fn made(worker: &Rc<Worker>, parent: &str, path: &str, ttl: &str) -> String {
+    let body = json!({ "type": "batch", "policies": ["default"], "ttl": ttl }).to_string();
+    let (status, answer) = ask(worker, parent, "POST", path, &body).await;
+    assert_eq!(status, 200, "{answer}");
+    answer["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+async fn status(worker: &Rc<Worker>, token: &str) -> u16 {
+    ask(worker, token, "GET", "auth/token/lookup-self", "").await.0
+}
+
+#[test]
+fn it_carries_everything_that_is_known_of_it() {
+    on_a_node(async |worker, clock| {
+        let entropy = SeededEntropy::new(1);
+        let policies = vec!["a".into(), "default".into()];
+        let whole = Token {
+            accessor: String::new(),
+            meta: Some(BTreeMap::from([("job".into(), "nightly".into())])),
+            display_name: "ci".into(),
+            issued: Some(clock.now()),
+            creation_ttl_s: 60,
+            ttl_s: 60,
+            expires: Some(clock.now().plus_seconds(60)),
+            bound_cidrs: vec!["10.0.0.0/8".into()],
+            login: Some(Origin { mount: Id([3; 16]), alias: "web".into() }),
+            role: Some("web".into()),
+            entity: Some(Id([4; 16])),
+            cubbyhole: Id::ZERO,
+            ..Token::new(TokenKind::Batch, "auth/x/login", policies, clock.now(), &entropy)
+        };
+        // What batch tokens do not have is taken from it.
+        let asked =
+            Token { renewable: true, period_s: 5, explicit_max_ttl_s: 7, accessor: "x".into(), ..whole.clone() };
+        let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
+        let issue = |draft: &mut Draft<'_>| {
+            let mut token = asked.clone();
+            let text = issue(draft, &mut token, &[9; 32])?;
+            Ok((text, token))
+        };
+        let (text, token) = worker.write(&facts, issue).await.unwrap().0;
+        assert_eq!(token, whole);
+        let keyring = worker.app.barrier.keyring().unwrap();
+        assert_eq!(open(&keyring, text.expose()), Some((whole, vec![9; 32])));
+        assert!(text.expose().len() < 350, "{} characters", text.expose().len());
+    });
+}
+
+#[test]
+fn nothing_is_stored_and_any_change_to_it_is_found() {
+    on_a_node(async |worker, _| {
+        let rows = || [Table::Tokens, Table::Accessors].map(|table| worker.reader().count(table).unwrap());
+        let before = rows();
+        let token = made(worker, "root", "auth/token/create", "1h").await;
+        assert_eq!((rows(), status(worker, &token).await), (before, 200));
+        assert_eq!(ask(worker, "root", "PUT", "sys/rotate/keyring", "").await.0, 204);
+        assert_eq!(status(worker, &token).await, 200, "a rotation ends none");
+        for at in [2, token.len() / 2, token.len() - 1] {
+            let other = if &token[at..=at] == "A" { "B" } else { "A" };
+            let changed = format!("{}{other}{}", &token[..at], &token[at + 1..]);
+            assert_eq!(status(worker, &changed).await, 403, "character {at}");
+        }
+        assert_eq!(status(worker, "b.").await, 403);
+        worker.app.seal();
+        assert_eq!(status(worker, &token).await, 503);
+    });
+}
+
+#[test]
+fn it_ends_with_its_time_and_with_its_parent() {
+    on_a_node(async |worker, clock| {
+        for (parent, ends) in [("a", "revoke"), ("b", "revoke-orphan"), ("c", "")] {
+            let body = json!({ "id": parent, "policies": ["root"], "ttl": "20m" }).to_string();
+            assert_eq!(ask(worker, "root", "POST", "auth/token/create", &body).await.0, 200);
+            let child = made(worker, parent, "auth/token/create", "1h").await;
+            let orphan = made(worker, parent, "auth/token/create-orphan", "1h").await;
+            assert_eq!((status(worker, &child).await, status(worker, &orphan).await), (200, 200));
+            if ends.is_empty() {
+                clock.advance(1200);
+            } else {
+                let body = json!({ "token": parent }).to_string();
+                assert_eq!(ask(worker, "root", "POST", &format!("auth/token/{ends}"), &body).await.0, 204);
+            }
+            assert_eq!((status(worker, &child).await, status(worker, &orphan).await), (403, 200), "{parent}");
+        }
+        let short = made(worker, "root", "auth/token/create", "1m").await;
+        assert_eq!(status(worker, &short).await, 200);
+        clock.advance(60);
+        assert_eq!(status(worker, &short).await, 403);
+    });
+}
+
+#[test]
+fn it_ends_with_the_method_that_made_it() {
+    on_a_node(async |worker, _| {
+        let mounts = worker.tables().unwrap().mounts.iter().map(|mount| mount.id).collect::<Vec<_>>();
+        for (mount, expected) in [(mounts[0], 200), (Id([9; 16]), 403)] {
+            let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
+            let issue = |draft: &mut Draft<'_>| {
+                let login = Some(Origin { mount, alias: "web".into() });
+                let policies = vec!["default".into()];
+                let fresh = Token::new(TokenKind::Batch, "auth/x/login", policies, draft.now(), draft.entropy());
+                issue(draft, &mut Token { login, creation_ttl_s: 60, ..fresh }, b"")
+            };
+            let text = worker.write(&facts, issue).await.unwrap().0;
+            assert_eq!(status(worker, text.expose()).await, expected);
+        }
+    });
+}
+
+#[test]
+fn records_and_the_other_endpoints_know_it() {
+    on_a_node(async |worker, _| {
+        let token = made(worker, "root", "auth/token/create", "1h").await;
+        assert_eq!(records(worker).pop().unwrap()["event"], json!("TOKEN_ISSUED"));
+        assert_eq!(status(worker, &token).await, 200);
+        let name = records(worker).pop().unwrap()["subject"]["id"].clone();
+        let input = json!({ "input": token }).to_string();
+        let (_, hashed) = ask(worker, "root", "POST", "sys/audit-hash/file", &input).await;
+        assert_eq!(hashed["hash"], name, "{hashed}");
+        assert_eq!(name, json!(SessionName::of(&token).hex), "found without a server, too");
+
+        let paths = json!({ "paths": ["auth/token/lookup-self"], "token": token }).to_string();
+        for (caller, path) in [("root", "sys/capabilities"), (token.as_str(), "sys/capabilities-self")] {
+            let (status, answer) = ask(worker, caller, "POST", path, &paths).await;
+            assert_eq!((status, &answer["capabilities"]), (200, &json!(["read"])), "{path}");
+        }
+        let (status, answer) =
+            ask(worker, "root", "POST", "auth/token/lookup", &json!({ "token": token }).to_string()).await;
+        assert_eq!((status, &answer["data"]["type"], &answer["data"]["accessor"]), (200, &json!("batch"), &json!("")));
+        let long = json!({ "type": "batch", "policies": ["default"], "meta": { "k": "v".repeat(TEXT_BYTES_MAX) } });
+        assert_eq!(ask(worker, "root", "POST", "auth/token/create", &long.to_string()).await.0, 400);
+    });
+}
+
+#[test]
+fn a_member_that_would_refuse_it_is_upgraded_first() {
+    on_a_node(async |worker, _| {
+        let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
+        let put = |draft: &mut Draft<'_>| {
+            draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?; // as an upgrade finds it
+            let old = NodeRow { name: "old".into(), format: None, ..NodeRow::sample(2, "h:1") };
+            Ok(rows::put_node(draft, 2, &old)?)
+        };
+        worker.write(&facts, put).await.unwrap();
+        let batch = json!({ "type": "batch", "policies": ["default"] }).to_string();
+        for (path, body) in [("auth/token/create", batch.as_str()), ("auth/token/roles/r", "{}")] {
+            let (status, answer) = ask(worker, "root", "POST", path, body).await;
+            assert!(status == 400 && answer.to_string().contains("`old`"), "{path}: {answer}");
+        }
+    });
+}

@@ -1,0 +1,53 @@
+use std::cell::RefCell;
+
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::formats::*;
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::Keyring;
+use keyward_model::Table;
+use keyward_node::build;
+use keyward_peers::rows;
+use keyward_peers::rows::NodeRow;
+use keyward_state::draft::open;
+use keyward_state::error::storage;
+use keyward_state::tenant::Tenant;
+use keyward_state::{Columns, Draft};
+use keyward_storage::Reader;
+use serde::{Deserialize, Serialize};
+
+use crate::testing::on_a_node;
+
+async fn write<T>(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
+    let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+    worker.write(&facts, decide).await.map(|(done, _)| done)
+}
+
+#[test]
+fn a_format_waits_for_every_member_that_lacks_it() {
+    on_a_node(async |worker, _| {
+        assert_eq!(worker.tables().unwrap().format, build::FORMAT, "a new installation begins with the newest");
+        let next = build::FORMAT + 1;
+        let leader = worker.app.barrier.node().id();
+        let member = |name: &str, format| NodeRow { name: name.into(), format, ..NodeRow::sample(1, name) };
+        let put = |number, row: NodeRow| move |draft: &mut Draft<'_>| Ok(rows::put_node(draft, number, &row)?);
+        write(worker, put(leader, member("leads", None))).await.unwrap();
+        write(worker, put(2, member("old", None))).await.unwrap();
+        write(worker, put(3, member("older", Some(build::FORMAT)))).await.unwrap();
+        write(worker, put(4, member("new", Some(next)))).await.unwrap();
+
+        let Err(Refusal::Malformed(text)) = write(worker, |draft| demand(draft, next)).await else { panic!() };
+        assert!(text.contains(&format!("format {next} of the data")) && text.contains("`old`, `older`\n"), "{text}");
+        assert!(!text.contains("leads") && !text.contains("new`"), "{text}");
+        assert_eq!(worker.tables().unwrap().format, build::FORMAT);
+        write(worker, |draft| demand(draft, build::FORMAT)).await.unwrap();
+
+        write(worker, put(2, member("old", Some(next)))).await.unwrap();
+        write(worker, put(3, member("older", Some(next)))).await.unwrap();
+        write(worker, |draft| demand(draft, next)).await.unwrap();
+        assert_eq!(write(worker, in_use).await.unwrap(), next);
+        // This release does not know it.
+        let Err(Refusal::Unavailable(text)) = worker.tables() else { panic!("it was taken for one that is known") };
+        assert_eq!(text, too_old(next));
+    });
+}

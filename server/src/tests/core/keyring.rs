@@ -1,0 +1,37 @@
+use std::cell::RefCell;
+
+use keyward_model::{Id, SeededEntropy};
+
+use keyward_core::runtime::keyring::*;
+use keyward_crypto::CryptoError;
+use keyward_crypto::EpochState;
+use keyward_crypto::Keyring;
+use keyward_model::Table;
+use keyward_model::Timestamp;
+use keyward_state::error::storage;
+use keyward_state::seal;
+use keyward_state::Columns;
+use keyward_state::Draft;
+use keyward_storage::Reader;
+use serde::Deserialize;
+use serde::Serialize;
+use keyward_core::runtime::app::App;
+use keyward_core::error::Refusal;
+use keyward_core::audit::record::Facts;
+use crate::testing::{ask, on_a_node};
+
+#[test]
+fn settings_that_cannot_be_read_can_be_set_anew() {
+    on_a_node(async |worker, _| {
+        for (row, stands) in [(&b"{\"interval_s\":90000}"[..], 200), (b"{", 500)] {
+            let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+            let put = |draft: &mut Draft<'_>| Ok(draft.put(Table::Config, SETTINGS, Columns::default(), row)?);
+            worker.write(&facts, put).await.unwrap();
+            let config = "sys/rotate/config";
+            assert_eq!(ask(worker, "root", "GET", config, "").await.0, stands);
+            assert_eq!(ask(worker, "root", "POST", config, r#"{"interval":"24h"}"#).await.0, 204);
+            let expected = Settings { interval_s: INTERVAL_MIN_S, ..Settings::default() };
+            assert_eq!(Settings::load(worker.reader()).unwrap(), expected);
+        }
+    });
+}

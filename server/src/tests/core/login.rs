@@ -1,0 +1,174 @@
+//! Log-ins keep what they found. None of it may outlive a change, also one that is still under way.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_core::audit::record::Facts;
+use keyward_core::runtime::worker::Worker;
+use keyward_model::Table;
+use keyward_state::Columns;
+use rcgen::{KeyPair, SigningKey as _};
+use serde_json::{Value, json};
+
+use crate::testing::{answer, ask, on_a_node, records, request};
+
+/// Somebody who has logged in so often that all is kept.
+struct Caller<'a> {
+    worker: &'a Rc<Worker>,
+    mount: String,
+    credentials: Value,
+    entity: String,
+}
+
+impl<'a> Caller<'a> {
+    /// At a new mount with the role `web`, which gives batch tokens.
+    async fn new(worker: &'a Rc<Worker>, method: &str, number: usize) -> Self {
+        let mount = format!("auth/{method}{number}");
+        done(worker, "POST", &format!("sys/{mount}"), &json!({"type": method})).await;
+        let credentials = if method == "jwt" {
+            let key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+            let config = json!({"jwt_validation_pubkeys": [key.public_key_pem()]});
+            done(worker, "POST", &format!("{mount}/config"), &config).await;
+            let role = json!({"role_type": "jwt", "user_claim": "sub", "bound_subject": "ann", "token_type": "batch"});
+            done(worker, "POST", &format!("{mount}/role/web"), &role).await;
+            let claims = json!({"sub": "ann", "iat": worker.app.barrier.now().seconds()});
+            let signed =
+                [json!({"alg": "EdDSA"}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+            let signature = URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes()).unwrap());
+            json!({"role": "web", "jwt": format!("{signed}.{signature}")})
+        } else {
+            done(worker, "POST", &format!("{mount}/role/web"), &json!({"role_id": "id", "token_type": "batch"})).await;
+            done(worker, "POST", &format!("{mount}/role/web/custom-secret-id"), &json!({"secret_id": "secret"})).await;
+            json!({"role_id": "id", "secret_id": "secret"})
+        };
+        let mut caller = Self { worker, mount, credentials, entity: String::new() };
+        for _ in 0..3 {
+            caller.entity = caller.log_in().await.1["auth"]["entity_id"].as_str().unwrap().to_owned();
+        }
+        caller
+    }
+
+    async fn log_in(&self) -> (u16, Value) {
+        ask(self.worker, "", "POST", &format!("{}/login", self.mount), &self.credentials.to_string()).await
+    }
+
+    /// The answers to a log-in that is decided while the change is under way, and to one after it.
+    async fn around(&self, verb: &str, path: &str, body: &Value) -> [(u16, Value); 2] {
+        let path = path.replace("MOUNT", &self.mount).replace("ENTITY", &format!("identity/entity/id/{}", self.entity));
+        let change = done(self.worker, verb, &path, body);
+        let (after, during) = tokio::join!(
+            biased;
+            async {
+                change.await;
+                self.log_in().await
+            },
+            self.log_in()
+        );
+        [during, after]
+    }
+}
+
+async fn done(worker: &Rc<Worker>, verb: &str, path: &str, body: &Value) {
+    let (status, answer) = ask(worker, "root", verb, path, &body.to_string()).await;
+    assert!(status < 300, "{path}: {answer}");
+}
+
+#[test]
+fn what_shuts_a_caller_out_does_so_at_once() {
+    let other_key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap().public_key_pem();
+    let changes = [
+        ("jwt", "POST", "MOUNT/config", json!({"jwt_validation_pubkeys": [other_key]})),
+        ("jwt", "POST", "MOUNT/role/web", json!({"role_type": "jwt", "bound_subject": "bob"})),
+        ("jwt", "DELETE", "MOUNT/role/web", json!({})),
+        ("jwt", "POST", "ENTITY", json!({"disabled": true})),
+        ("jwt", "DELETE", "sys/MOUNT", json!({})),
+        ("approle", "POST", "MOUNT/role/web/secret-id/destroy", json!({"secret_id": "secret"})),
+        ("approle", "POST", "MOUNT/role/web/role-id", json!({"role_id": "other"})),
+        ("approle", "DELETE", "MOUNT/role/web", json!({})),
+        ("approle", "POST", "ENTITY", json!({"disabled": true})),
+    ];
+    on_a_node(async |worker, _| {
+        for (number, (method, verb, path, body)) in changes.iter().enumerate() {
+            for (status, answer) in Caller::new(worker, method, number).await.around(verb, path, body).await {
+                assert!(status >= 400, "{method}, {verb} {path}: {answer}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_secret_id_that_was_right_is_right_for_nobody_else() {
+    on_a_node(async |worker, _| {
+        let caller = Caller::new(worker, "approle", 0).await;
+        let bound = caller.around("POST", "MOUNT/role/web", &json!({"secret_id_bound_cidrs": "127.0.0.1/32"})).await;
+        assert_eq!(bound.map(|(status, _)| status), [200; 2]);
+        done(worker, "POST", "sys/auth/other", &json!({"type": "approle"})).await;
+        for (mount, role_id, secret_id, source, status) in [
+            ("approle0", "id", "secret", [127, 0, 0, 1], 200),
+            ("approle0", "id", "secret", [127, 0, 0, 2], 400),
+            ("approle0", "id", "secre", [127, 0, 0, 1], 400),
+            ("approle0", "ids", "ecret", [127, 0, 0, 1], 400),
+            ("other", "id", "secret", [127, 0, 0, 1], 400),
+        ] {
+            let body = json!({"role_id": role_id, "secret_id": secret_id}).to_string();
+            let mut asked = request(worker, "", "POST", &format!("auth/{mount}/login"), &body);
+            asked.source = source.into();
+            assert_eq!(answer(worker, asked).await.0, status, "{mount} {body} {source:?}");
+        }
+    });
+}
+
+#[test]
+fn a_token_has_the_entity_and_the_policies_of_its_moment() {
+    on_a_node(async |worker, _| {
+        for method in ["jwt", "approle"] {
+            let caller = Caller::new(worker, method, 0).await;
+            for (_, answer) in caller.around("POST", "ENTITY", &json!({"policies": ["own"]})).await {
+                assert_eq!(answer["auth"]["identity_policies"], json!(["own"]), "{answer}");
+            }
+            let group = json!({"policies": ["team"], "member_entity_ids": [caller.entity]});
+            for (_, answer) in caller.around("POST", "identity/group", &group).await {
+                assert_eq!(answer["auth"]["identity_policies"], json!(["own", "team"]), "{answer}");
+            }
+            for (_, answer) in caller.around("DELETE", "ENTITY", &json!({})).await {
+                assert_ne!(answer["auth"]["entity_id"].as_str().unwrap(), caller.entity);
+                assert_eq!(answer["auth"]["policies"], json!(["default"]));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_batch_token_takes_a_record_and_no_command() {
+    on_a_node(async |worker, _| {
+        for method in ["jwt", "approle"] {
+            let caller = Caller::new(worker, method, 0).await;
+            let (applied, recorded) = (worker.reader().meta().unwrap().applied, records(worker).len());
+            let (_, answer) = caller.log_in().await;
+            assert_eq!(worker.reader().meta().unwrap().applied, applied);
+            let [record] = &records(worker)[recorded..] else { panic!("not one record") };
+            assert_eq!(record["subject"]["id"], caller.entity, "{record}");
+            let token = answer["auth"]["client_token"].as_str().unwrap();
+            let (_, known) = ask(worker, token, "GET", "auth/token/lookup-self", "").await;
+            assert_eq!(known["data"]["meta"], answer["auth"]["metadata"]);
+        }
+    });
+}
+
+#[test]
+fn a_row_that_is_taken_for_new_replaces_none() {
+    on_a_node(async |worker, _| {
+        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+        let mut drawn = [b"a", b"a", b"b"].into_iter();
+        for body in [b"first", b"other"] {
+            let put = worker.write(&facts, |draft| {
+                Ok(draft.put_new(Table::Accessors, drawn.next().unwrap(), Columns::default(), body)?)
+            });
+            put.await.unwrap();
+        }
+        let body = |key| worker.app.barrier.read(worker.reader(), Table::Accessors, key).unwrap().unwrap().body;
+        assert_eq!([body(b"a").expose(), body(b"b").expose()], [b"first", b"other"]);
+    });
+}

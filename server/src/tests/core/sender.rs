@@ -1,0 +1,107 @@
+use std::cell::{OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use keyward_core::audit::record::Facts;
+use keyward_core::audit::token_name::SessionName;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::identity::sender::proofs::{Proofs};
+use keyward_core::identity::sender::*;
+use keyward_core::pipeline::pep;
+use keyward_core::request::evidence::Evidence;
+use keyward_core::runtime::worker::Worker;
+use keyward_dpop::{Expected, Failure, Key, Url, verify};
+use keyward_model::event::EventKind;
+use keyward_model::{Id, SeededEntropy};
+use keyward_policy::grant::Grant;
+use keyward_wire::answer::Answer;
+use serde_json::Value;
+
+use crate::testing::{ask, on_a_node, records, request};
+
+const HOST: &str = "127.0.0.1:8200";
+const PATH: &str = "secret/data/app";
+
+fn fields(fields: &[(&'static str, &str)]) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for (name, value) in fields {
+        headers.append(*name, value.parse().unwrap());
+    }
+    headers
+}
+
+/// The answer to a request with these fields: status, code of the native face or text of the other, nonce.
+async fn send(worker: &Rc<Worker>, sent: &[(&'static str, &str)]) -> (u16, String, Option<String>) {
+    let mut asked = request(worker, "", "GET", PATH, "");
+    asked.headers = fields(sent);
+    let uri = format!("/v1/{PATH}?version=1").parse().unwrap();
+    asked.evidence = Evidence::find(&Method::GET, &asked.headers, || address(&worker.app, &uri, &asked.headers));
+    let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
+    let body: Value = serde_json::from_slice(&answer.body(Id::ZERO)).unwrap();
+    let nonce = answer.headers.iter().find(|(name, _)| *name == NONCE).map(|(_, value)| value.to_str().unwrap().into());
+    (answer.status, body["errors"][0].as_str().unwrap_or_default().to_owned(), nonce)
+}
+
+fn proof(worker: &Worker, key: &Key, token: &str, nonce: Option<&str>) -> String {
+    let url = format!("http://{HOST}/v1/{PATH}?version=1");
+    key.prove("GET", &url, token, nonce, worker.app.barrier.now(), worker.app.barrier.entropy()).unwrap()
+}
+
+
+#[test]
+fn a_proof_is_taken_once_and_with_a_nonce() {
+    on_a_node(async |worker, clock| {
+        assert_eq!(ask(worker, "root", "PUT", PATH, r#"{"data":{"a":"b"}}"#).await.0, 200);
+        let (key, other) =
+            (Key::generate(&SeededEntropy::new(1)).unwrap(), Key::generate(&SeededEntropy::new(2)).unwrap());
+        let with =
+            async |proof: &str| send(worker, &[("host", HOST), ("authorization", "DPoP root"), ("dpop", proof)]).await;
+        let (invalid, needs_nonce) = (Problem::INVALID_DPOP_PROOF.title, Problem::USE_DPOP_NONCE.title);
+
+        let (status, text, nonce) = with(&proof(worker, &key, "root", None)).await;
+        assert_eq!((status, text.as_str()), (401, needs_nonce));
+        let nonce = nonce.unwrap();
+        let sent = proof(worker, &key, "root", Some(&nonce));
+        assert_eq!(with(&sent).await, (200, String::new(), None));
+        assert_eq!(with(&sent).await, (401, invalid.to_owned(), None));
+        assert_eq!(with(&proof(worker, &other, "root", Some(&nonce))).await.0, 200);
+        assert_eq!(with(&proof(worker, &key, "other", Some(&nonce))).await.1, invalid);
+        assert_eq!(with("x").await.1, invalid);
+
+        let late = proof(worker, &key, "root", Some(&nonce));
+        clock.advance(301);
+        assert_eq!(with(&late).await.1, invalid, "the clocks are too far apart");
+
+        let records = records(worker);
+        let replayed: Vec<_> = records.iter().filter(|record| record["event"] == "REPLAY_DETECTED").collect();
+        assert_eq!(replayed.len(), 1);
+        assert_eq!(replayed[0]["code"], "INVALID_DPOP_PROOF");
+        assert!(records.iter().any(|record| record["auth"]["cnf_jkt"] == key.thumbprint()));
+    });
+}
+
+#[test]
+fn what_a_proof_comes_with_is_checked_before_it() {
+    on_a_node(async |worker, _| {
+        let nonce = worker.app.state::<Proofs>().nonce();
+        let key = Key::generate(&SeededEntropy::new(1)).unwrap();
+        for (sent, with_proof, status) in [
+            (&[("host", HOST), ("authorization", "DPoP root")][..], 0, 401),
+            (&[("host", HOST), ("authorization", "DPoP root")], 1, 404),
+            (&[("host", HOST), ("authorization", "DPoP root")], 2, 401),
+            (&[("host", "localhost:8200"), ("authorization", "DPoP root")], 1, 401),
+            (&[("host", "other.example"), ("authorization", "DPoP root")], 1, 421),
+            (&[("host", HOST), ("authorization", "DPoP root"), ("x-vault-token", "root")], 1, 400),
+            (&[("host", HOST), ("x-vault-token", "root")], 1, 400),
+            (&[("host", HOST), ("authorization", "Bearer root")], 1, 400),
+            (&[("host", HOST), ("authorization", "DPoP nobody")], 1, 403),
+            (&[("host", "other.example"), ("x-vault-token", "root")], 0, 404),
+        ] {
+            let proof = proof(worker, &key, "root", Some(&nonce));
+            let mut all = sent.to_vec();
+            all.extend(std::iter::repeat_n(("dpop", proof.as_str()), with_proof));
+            assert_eq!(send(worker, &all).await.0, status, "{sent:?} {with_proof}");
+        }
+    });
+}

@@ -1,0 +1,158 @@
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::{Session, Token, TokenKind};
+use keyward_core::pipeline::pep;
+use keyward_core::runtime::worker::Worker;
+use keyward_kv::{Attribution, Client, Deed};
+use keyward_model::{Id, Table, Timestamp};
+use keyward_policy::Operation;
+use keyward_secrets::store::attribution::*;
+use keyward_state::tree::Tree;
+use keyward_state::Draft;
+use keyward_state::draft::open;
+use keyward_state::tenant::Tenant;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::testing::{ask, on_a_node, request};
+
+/// The metadata of a secret, with who destroyed its versions.
+async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
+    let body = ask(worker, "root", "GET", &format!("secret/metadata/{path}?destroyed_by=true"), "").await.1;
+    body["data"].clone()
+}
+
+/// A token with that display name, and a policy of its own that allows all with secrets.
+async fn token(worker: &Rc<Worker>, name: &str) -> String {
+    let rules = r#"path "secret/*" { capabilities = ["create", "read", "update", "patch", "delete"] }"#;
+    let policy = json!({ "policy": rules }).to_string();
+    assert_eq!(ask(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
+    let body = json!({ "policies": [name], "display_name": name, "ttl": "1h" });
+    let (status, made) = ask(worker, "root", "POST", "auth/token/create", &body.to_string()).await;
+    assert_eq!(status, 200, "{made}");
+    made["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+/// Actor and operation; empty if nobody is named.
+fn who(by: &Value) -> String {
+    by.as_object().map_or_else(String::new, |by| format!("{} {}", by["actor"], by["operation"]).replace('"', ""))
+}
+
+#[test]
+fn each_request_leaves_its_caller() {
+    on_a_node(async |worker, _| {
+        let (ann, ben) = (token(worker, "ann").await, token(worker, "ben").await);
+        let steps = [
+            (&ann, "POST", "metadata", json!({ "max_versions": 5 }), "token-ann create"),
+            (&ben, "POST", "data", json!({ "data": { "n": 1 } }), "token-ben update"),
+            (&ann, "POST", "data", json!({ "data": { "n": 2 } }), "token-ann update"),
+            (&ben, "POST", "metadata", json!({ "max_versions": 6 }), "token-ben update"),
+            (&ann, "POST", "delete", json!({ "versions": [1] }), "token-ann update"),
+            (&ben, "POST", "destroy", json!({ "versions": [1] }), "token-ann update"),
+            (
+                &ben,
+                "POST",
+                "aliases",
+                json!({ "alias": "blue", "version": 2, "expected_previous_version": null }),
+                "token-ann update",
+            ),
+            (&ben, "DELETE", "data", json!({}), "token-ben delete"),
+            (&ann, "DELETE", "data", json!({}), "token-ben delete"),
+            (&ann, "POST", "undelete", json!({ "versions": [2] }), "token-ann undelete"),
+        ];
+        for (token, method, family, body, last) in steps {
+            let (status, answer) = ask(worker, token, method, &format!("secret/{family}/a"), &body.to_string()).await;
+            assert!(status < 300, "{method} {family}: {answer}");
+            assert_eq!(who(&metadata(worker, "a").await["last_updated_by"]), last, "{method} {family}");
+        }
+        let known = metadata(worker, "a").await;
+        let of = |number: &str| {
+            let version = &known["versions"][number];
+            ["created_by", "deleted_by", "destroyed_by"].map(|by| who(&version[by]))
+        };
+        assert_eq!(of("1"), ["token-ben update", "token-ann update", "token-ben destroy"]);
+        assert_eq!(of("2"), ["token-ann update", "", ""]);
+        let (created, destroyed) = (&known["versions"]["1"]["created_by"], &known["versions"]["1"]["destroyed_by"]);
+        assert_eq!(created["client_id"], destroyed["client_id"], "the same policies");
+        assert_ne!(created["client_id"], known["versions"]["2"]["created_by"]["client_id"]);
+        assert_eq!(created["client_id"].as_str().unwrap().len(), 32);
+    });
+}
+
+#[test]
+fn what_nobody_is_known_for_is_nobodys() {
+    on_a_node(async |worker, clock| {
+        let write = json!({ "data": { "n": 1 } }).to_string();
+        assert_eq!(ask(worker, "root", "POST", "secret/metadata/a", r#"{"delete_version_after":"1s"}"#).await.0, 204);
+        assert_eq!(ask(worker, "root", "POST", "secret/data/a", &write).await.0, 200);
+        clock.advance(2);
+        assert_eq!(ask(worker, "root", "GET", "secret/data/a", "").await.0, 404);
+        let known = metadata(worker, "a").await;
+        assert_eq!(who(&known["versions"]["1"]["created_by"]), "token update");
+        assert_eq!(known["versions"]["1"]["deleted_by"], Value::Null);
+
+        // An entry of KV version 1 does not say who wrote it, and whoever raises the mount did not.
+        assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
+        assert_eq!(ask(worker, "root", "POST", "old/a", r#"{"n":1}"#).await.0, 204);
+        assert!(ask(worker, "root", "POST", "sys/mounts/old/tune", r#"{"options":{"version":"2"}}"#).await.0 < 300);
+        let (status, raised) = ask(worker, "root", "GET", "old/metadata/a", "").await;
+        assert_eq!((status, &raised["data"]["last_updated_by"]), (200, &Value::Null));
+        assert_eq!(raised["data"]["versions"]["1"]["created_by"], Value::Null);
+    });
+}
+
+#[test]
+fn nobody_is_named_before_every_node_can_read_it() {
+    on_a_node(async |worker, _| {
+        let write = r#"{"data":{"n":1}}"#;
+        assert_eq!(ask(worker, "root", "POST", "secret/data/a", write).await.0, 200);
+        // As in a folder of a release that has no formats.
+        let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
+        let older = |draft: &mut Draft<'_>| Ok(draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?);
+        worker.write(&facts, older).await.unwrap();
+        assert_eq!(ask(worker, "root", "POST", "secret/data/b", write).await.0, 200);
+        let key = |path| {
+            Tree { mount: worker.tables().unwrap().mounts.get("secret/").unwrap().id, leaves: keyward_model::Table::Secrets }
+                .key(&worker.app.barrier.keyring().unwrap(), path)
+        };
+        let layout = |path| {
+            let row = worker.reader().row(Table::Secrets, &key(path)).unwrap().unwrap();
+            open(&worker.app.barrier.keyring().unwrap(), Table::Secrets, &row).unwrap().body.expose()[0]
+        };
+        assert_eq!((layout("a"), layout("b")), (3, 1));
+        assert_eq!(metadata(worker, "b").await["versions"]["1"]["created_by"], Value::Null);
+    });
+}
+
+#[test]
+fn a_patch_is_named_so() {
+    on_a_node(async |worker, _| {
+        assert_eq!(ask(worker, "root", "POST", "secret/data/a", r#"{"data":{"n":1}}"#).await.0, 200);
+        for (path, body) in [("secret/data/a", r#"{"data":{"m":1}}"#), ("secret/metadata/a", r#"{"max_versions":3}"#)] {
+            let mut asked = request(worker, "root", "PUT", path, body);
+            asked.operation = Operation::Patch;
+            assert!(pep::enforce(worker, &Rc::new(asked)).await.unwrap().status < 300);
+            assert_eq!(who(&metadata(worker, "a").await["last_updated_by"]), "token patch", "{path}");
+        }
+        assert_eq!(who(&metadata(worker, "a").await["versions"]["2"]["created_by"]), "token patch");
+    });
+}
+
+#[test]
+fn an_entity_is_one_client_whatever_its_tokens_may_do() {
+    on_a_node(async |worker, _| {
+        let entropy = worker.app.barrier.entropy();
+        let token = |policy: &str, entity| {
+            let policies = vec![policy.to_owned()];
+            Token { entity, ..Token::new(TokenKind::Service, "auth/token/create", policies, Timestamp(0), entropy) }
+        };
+        let entity = Some(Id([5; 16]));
+        assert_eq!(client(&token("a", entity)), Client::Entity(Id([5; 16])));
+        assert_eq!(client(&token("b", entity)), client(&token("a", entity)));
+        assert_ne!(client(&token("b", None)), client(&token("a", None)));
+    });
+}

@@ -1,0 +1,438 @@
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::rc::Rc;
+
+use keyward_core::runtime::worker::Worker;
+use keyward_node::config::{Config, Tls};
+use serde_json::{Value, json};
+
+use crate::boot::{self, Dev, Running};
+use crate::testing::{answer, ask, on_a_node, records, request_with};
+
+/// Another server in this process, which keeps the secrets.
+struct Store {
+    running: Option<Running>,
+    _folder: tempfile::TempDir,
+}
+
+impl Store {
+    fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let mut config = Config { data: folder.path().to_owned(), ..Config::default() };
+        config.listen.address = "127.0.0.1:0".parse().unwrap();
+        config.listen.tls = Tls::Plain;
+        config.listen.workers = 1;
+        let running = boot::start(config, Some(&Dev { root_token: Some("there".into()) })).unwrap();
+        Self { running: Some(running), _folder: folder }
+    }
+
+    fn address(&self) -> String {
+        format!("http://{}", self.running.as_ref().unwrap().app.config.listen.address)
+    }
+
+    /// Makes a mount there.
+    fn mount(&self, name: &str, body: &str) {
+        let mut stream = TcpStream::connect(self.address().trim_start_matches("http://")).unwrap();
+        let length = body.len();
+        let head =
+            format!("POST /v1/sys/mounts/{name} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nx-vault-token: there\r\n");
+        stream.write_all(format!("{head}content-length: {length}\r\n\r\n{body}").as_bytes()).unwrap();
+        let mut told = String::new();
+        stream.read_to_string(&mut told).unwrap();
+        assert!(told.starts_with("HTTP/1.1 204"), "{told}");
+    }
+
+    fn stop(&mut self) {
+        if let Some(running) = self.running.take() {
+            // It has a runtime of its own, and this may be called within one.
+            std::thread::spawn(|| running.stop()).join().unwrap();
+        }
+    }
+
+    /// What a mount is enabled with.
+    fn enable(&self, mount: &str) -> Value {
+        json!({ "type": "openbao", "store": { "address": self.address(), "mount": mount, "token": "there" } })
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+async fn post(worker: &Rc<Worker>, path: &str, body: &Value) -> (u16, Value) {
+    ask(worker, "root", "POST", path, &body.to_string()).await
+}
+
+/// Runs `test` with `legacy/`, whose secrets are those in `secret/` of another server.
+fn in_front_of_a_store(test: impl AsyncFnOnce(&Rc<Worker>, &mut Store)) {
+    let mut store = Store::start();
+    on_a_node(async |worker, _| {
+        let made = post(worker, "sys/mounts/legacy", &store.enable("secret")).await;
+        assert_eq!(made, (204, Value::Null));
+        test(worker, &mut store).await;
+    });
+}
+
+/// Without what differs from request to request, and by who did it.
+fn plain(mut told: Value) -> Value {
+    match &mut told {
+        Value::Object(members) => {
+            let differs = |name: &str| {
+                name == "request_id" || name.ends_with("_time") && name != "deletion_time" || name.ends_with("_by")
+            };
+            members.retain(|name, _| !differs(name));
+            for (name, value) in members.iter_mut() {
+                let is_time = name == "deletion_time" && *value != json!("");
+                *value = if is_time { json!("some time") } else { plain(value.take()) };
+            }
+            told
+        }
+        _ => told,
+    }
+}
+
+#[test]
+fn a_mount_elsewhere_answers_as_one_that_stands_here() {
+    in_front_of_a_store(async |worker, _| {
+        for (method, path, body) in [
+            ("GET", "data/a/b", ""),
+            ("POST", "data/a/b", r#"{"data":{"n":1.50,"s":"x"}}"#),
+            ("POST", "data/a/b", r#"{"data":{"n":2},"options":{"cas":1}}"#),
+            ("POST", "data/a/b", r#"{"data":{"n":3},"options":{"cas":1}}"#),
+            ("POST", "data/a/b", r#"{"data":{"n":3},"options":{"cas":-1}}"#),
+            ("POST", "data/a/b", r#"{"options":{}}"#),
+            ("GET", "data/a/b", ""),
+            ("GET", "data/a/b?version=1", ""),
+            ("GET", "data/a/b?version=9", ""),
+            ("GET", "data/a/b?version=x", ""),
+            ("GET", "data/a/b?nonsense=1", ""),
+            ("PATCH", "data/a/b", r#"{"data":{"m":{"x":1}}}"#),
+            ("PATCH", "data/none", r#"{"data":{"m":1}}"#),
+            ("GET", "subkeys/a/b", ""),
+            ("GET", "subkeys/a/b?depth=1", ""),
+            ("POST", "delete/a/b", r#"{"versions":[1]}"#),
+            ("POST", "delete/a/b", r#"{"versions":[]}"#),
+            ("GET", "data/a/b?version=1", ""),
+            ("GET", "subkeys/a/b?version=1", ""),
+            ("POST", "undelete/a/b", r#"{"versions":["1"]}"#),
+            ("GET", "data/a/b?version=1", ""),
+            ("POST", "destroy/a/b", r#"{"versions":[1, 2]}"#),
+            ("POST", "destroy/a/b", r#"{"versions":[]}"#),
+            ("GET", "data/a/b?version=1", ""),
+            ("POST", "metadata/a/b", r#"{"max_versions":5,"custom_metadata":{"owner":"ann"}}"#),
+            ("PATCH", "metadata/a/b", r#"{"custom_metadata":{"team":"x"}}"#),
+            ("PATCH", "metadata/none", r#"{"max_versions":1}"#),
+            ("POST", "metadata/a/b", r#"{"max_versions":"many"}"#),
+            ("GET", "metadata/a/b", ""),
+            ("GET", "metadata/none", ""),
+            ("DELETE", "data/a/b", ""),
+            ("GET", "data/a/b", ""),
+            ("PATCH", "data/a/b", r#"{"data":{"m":1}}"#),
+            ("POST", "data/a/c", r#"{"data":{}}"#),
+            ("LIST", "metadata/", ""),
+            ("LIST", "metadata/a", ""),
+            ("LIST", "metadata/a/?after=b&limit=1", ""),
+            ("LIST", "metadata/none", ""),
+            ("DELETE", "metadata/a/b", ""),
+            ("DELETE", "metadata/a/b", ""),
+            ("GET", "metadata/a/b", ""),
+            ("GET", "config", ""),
+            ("POST", "config", r#"{"max_versions":4}"#),
+            ("GET", "config", ""),
+            ("POST", "config", r#"{"max_versions":0}"#),
+            ("GET", "data/", ""),
+            ("GET", "nonsense", ""),
+            ("PUT", "delete/a/b", r#"{"versions":"x"}"#),
+        ] {
+            let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+            let fields = [("x-vault-token", "root"), ("content-type", kind)];
+            let asked = |mount: &str| request_with(worker, &fields, method, &format!("{mount}/{path}"), body);
+            let (here, there) = (answer(worker, asked("secret")).await, answer(worker, asked("legacy")).await);
+            assert_eq!((there.0, plain(there.1)), (here.0, plain(here.1)), "{method} {path} {body}");
+        }
+    });
+}
+
+#[test]
+fn version_1_answers_as_one_that_stands_here() {
+    in_front_of_a_store(async |worker, store| {
+        assert_eq!(post(worker, "sys/mounts/plain", &json!({ "type": "kv" })).await.0, 204);
+        store.mount("plain", r#"{"type":"kv"}"#);
+        assert_eq!(post(worker, "sys/mounts/old", &store.enable("plain")).await, (204, Value::Null));
+        for (method, path, body) in [
+            ("GET", "a/b", ""),
+            ("POST", "a/b", r#"{"n":1.50,"ttl":"5m"}"#),
+            ("POST", "a/b", ""),
+            ("GET", "a/b", ""),
+            ("LIST", "", ""),
+            ("LIST", "a", ""),
+            ("LIST", "none/", ""),
+            ("DELETE", "a/b", ""),
+            ("GET", "a/b", ""),
+        ] {
+            let here = ask(worker, "root", method, &format!("plain/{path}"), body).await;
+            let there = ask(worker, "root", method, &format!("old/{path}"), body).await;
+            assert_eq!((there.0, plain(there.1)), (here.0, plain(here.1)), "{method} {path} {body}");
+        }
+        let (_, told) = ask(worker, "root", "GET", "sys/mounts/old", "").await;
+        let (data, version) = (&told["data"], &told["data"]["options"]["version"]);
+        assert_eq!((&data["type"], &data["provider"], version), (&json!("kv"), &json!("openbao"), &json!("1")));
+    });
+}
+
+#[test]
+fn who_may_only_make_a_secret_changes_none() {
+    in_front_of_a_store(async |worker, _| {
+        for (name, capability) in [("makes", "create"), ("changes", "update")] {
+            let policy = format!("path \"legacy/data/*\" {{ capabilities = [\"{capability}\"] }}");
+            post(worker, &format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).await;
+            post(worker, "auth/token/create", &json!({ "id": name, "policies": [name] })).await;
+        }
+        for (token, status) in [("changes", 403), ("makes", 200), ("makes", 403), ("changes", 200)] {
+            let told = ask(worker, token, "POST", "legacy/data/a", r#"{"data":{"a":1}}"#).await;
+            assert_eq!(told.0, status, "{token}: {}", told.1);
+        }
+        let (_, told) = ask(worker, "root", "GET", "legacy/data/a", "").await;
+        assert_eq!(told["data"]["metadata"]["version"], 2);
+    });
+}
+
+#[test]
+fn what_does_not_work_is_not_mounted() {
+    in_front_of_a_store(async |worker, store| {
+        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        for (name, value, why) in [
+            ("address", json!(format!("http://{free}")), "nothing answers"),
+            ("address", json!("http://10.0.0.1:8200"), "nothing was changed"),
+            ("address", json!(""), "`store.address`"),
+            ("mount", json!("none"), "nothing was changed"),
+            ("mount", json!("cubbyhole"), "no KV engine"),
+            ("token", json!("wrong"), "the store refuses this server"),
+            ("token", Value::Null, "`role_id` and `secret_id`"),
+            ("secret_id", json!("x"), "either a `token`"),
+            ("adress", json!("x"), "no member `adress`"),
+            ("mount", json!(7), "must be a text"),
+        ] {
+            let mut body = store.enable("secret");
+            body["store"][name] = value;
+            let (status, told) = post(worker, "sys/mounts/other", &body).await;
+            let text = told["errors"][0].as_str().unwrap_or_default();
+            assert!(status == 400 && text.contains(why) && !text.contains("there\""), "{name}: {status} {told}");
+        }
+        assert!(worker.tables().unwrap().mounts.get("other/").is_none());
+        let (status, told) = post(worker, "sys/mounts/x", &json!({ "type": "kv", "store": {} })).await;
+        assert!(status == 400 && told["errors"][0].as_str().unwrap().contains("no other store"), "{told}");
+    });
+}
+
+#[test]
+fn credentials_are_shown_nowhere_and_sent_to_no_other_address() {
+    in_front_of_a_store(async |worker, store| {
+        let (status, told) = ask(worker, "root", "GET", "sys/mounts/legacy/store", "").await;
+        let shown = &told["data"];
+        assert_eq!((status, &shown["address"], &shown["state"]["ready"]), (200, &json!(store.address()), &json!(true)));
+        assert_eq!(shown["auth"], json!({ "method": "token" }));
+        for path in ["sys/mounts/legacy/store", "sys/mounts/legacy", "sys/mounts", "sys/internal/ui/mounts/legacy"] {
+            let (_, told) = ask(worker, "root", "GET", path, "").await;
+            assert!(!told.to_string().contains("\"there\""), "{path}: {told}");
+        }
+        let (status, told) = post(worker, "sys/mounts/legacy/store", &json!({ "address": "http://127.0.0.1:9" })).await;
+        assert!(status == 400 && told["errors"][0].as_str().unwrap().contains("only to the address"), "{told}");
+        let (status, _) = post(worker, "sys/mounts/legacy/store", &json!({ "token": "wrong" })).await;
+        assert_eq!(status, 400);
+        assert_eq!(post(worker, "sys/mounts/legacy/store", &json!({ "token": "there" })).await.0, 204);
+        assert_eq!(post(worker, "legacy/data/a", &json!({ "data": {} })).await.0, 200);
+        // A mount whose path ends so is no store.
+        assert_eq!(post(worker, "sys/mounts/team/store", &json!({ "type": "kv" })).await.0, 204);
+        assert_eq!(ask(worker, "root", "GET", "sys/mounts/team/store", "").await.1["data"]["type"], "kv");
+        assert_eq!(ask(worker, "root", "GET", "sys/mounts/secret/store", "").await.0, 400);
+        assert!(!records(worker).iter().any(|record| record.to_string().contains("\"there\"")));
+    });
+}
+
+#[test]
+fn a_store_that_stops_is_told_apart_from_a_secret_that_is_not_there() {
+    in_front_of_a_store(async |worker, store| {
+        post(worker, "legacy/data/a", &json!({ "data": { "k": "v", "l": "w" } })).await;
+        let uri = "openbao+kv2://legacy/a#k";
+        let wanted = json!({ "uri": uri, "max_uses": 2 });
+        let (status, grant) = post(worker, "grants", &wanted).await;
+        assert_eq!(status, 201, "{grant}");
+        let handle = grant["handle"].as_str().unwrap();
+        let body = json!({ "uri": uri }).to_string();
+        let fields = [("x-vault-token", "root"), ("keyward-grant", handle)];
+        let read = async || answer(worker, request_with(worker, &fields, "POST", "secrets/read", &body)).await;
+        let (status, told) = read().await;
+        assert_eq!((status, &told["data"], &told["version"]), (200, &json!({ "k": "v" }), &json!(1)), "{told}");
+        assert_eq!(told["grant"]["uses_remaining"], 1);
+        let last = records(worker).pop().unwrap();
+        assert_eq!((&last["event"], &last["provider"]), (&json!("GRANT_USED"), &json!("openbao")), "{last}");
+
+        store.stop();
+        let (status, told) = ask(worker, "root", "GET", "legacy/data/a", "").await;
+        assert_eq!(status, 503, "{told}");
+        assert_eq!(ask(worker, "root", "POST", "legacy/data/a", r#"{"data":{}}"#).await.0, 503);
+        assert_eq!(ask(worker, "root", "GET", "secret/data/a", "").await.0, 404);
+        let (status, told) = read().await;
+        assert_eq!((status, &told["code"]), (503, &json!("PROVIDER_UNAVAILABLE")), "{told}");
+        let (_, told) = ask(worker, "root", "GET", "sys/mounts/legacy/store", "").await;
+        assert!(told["data"]["state"]["since"].is_string(), "{told}");
+        let (_, told) =
+            ask(worker, "root", "GET", &format!("grants/{}", grant["grant_id"].as_str().unwrap()), "").await;
+        assert_eq!(told["uses"], 1, "no use is taken for what cannot be had: {told}");
+    });
+}
+
+#[test]
+fn records_say_who_keeps_the_secret() {
+    in_front_of_a_store(async |worker, _| {
+        post(worker, "legacy/data/a", &json!({ "data": {} })).await;
+        ask(worker, "root", "GET", "legacy/data/a", "").await;
+        let records = records(worker);
+        let [intent, written, read] = records.last_chunk().unwrap();
+        for (record, event, outcome) in [
+            (intent, "VERSION_CREATED", "intent"),
+            (written, "VERSION_CREATED", "success"),
+            (read, "SECRET_PERMIT", "success"),
+        ] {
+            assert_eq!((&record["event"], &record["outcome"]), (&json!(event), &json!(outcome)), "{record}");
+            assert_eq!((&record["provider"], &record["engine"]), (&json!("openbao"), &json!("kv2")), "{record}");
+        }
+        assert!(read["latency_us"]["provider"].is_number() && read["kv_version"] == 1, "{read}");
+        assert_eq!(read["resource_ref"], written["resource_ref"]);
+        let (_, told) = post(worker, "audit/resolve", &json!({ "uri": "legacy/a" })).await;
+        assert_eq!(told["data"]["refs"][0], read["resource_ref"]);
+    });
+}
+
+/// Whichever way a change takes to the store.
+#[test]
+fn no_change_is_sent_before_it_is_on_record() {
+    in_front_of_a_store(async |worker, _| {
+        let set = json!({ "op": "set", "uri": "openbao+kv2://legacy/b", "value": { "k": "v" }, "expected_version": 0 });
+        let copy = json!({ "op": "copy", "from": "openbao+kv2://legacy/b", "to": "openbao+kv2://legacy/c" });
+        for operation in [set, copy] {
+            let before = records(worker).len();
+            let (status, told) = post(worker, "bulk", &json!({ "operations": [operation] })).await;
+            assert_eq!((status, &told["results"][0]["status"]), (200, &json!("done")), "{told}");
+            let written = records(worker).split_off(before).into_iter();
+            let written = written.filter(|record| record["event"] == "VERSION_CREATED");
+            let outcomes: Vec<_> = written.map(|record| record["outcome"].clone()).collect();
+            assert_eq!(outcomes, ["intent", "success"]);
+        }
+    });
+}
+
+#[test]
+fn uris_reach_the_store() {
+    in_front_of_a_store(async |worker, _| {
+        for value in ["one", "two"] {
+            post(worker, "legacy/data/app/db", &json!({ "data": { "password": value, "user": "u" } })).await;
+        }
+        let read = async |uri: &str| post(worker, "secrets/read", &json!({ "uri": uri })).await;
+        let (status, told) = read("openbao+kv2://legacy/app/db#password?version=1").await;
+        assert_eq!(
+            (status, &told["data"], &told["version"]),
+            (200, &json!({ "password": "one" }), &json!(1)),
+            "{told}"
+        );
+        let (_, told) = read("openbao+kv2://legacy/app/db?alias=current").await;
+        assert_eq!((&told["uri"], &told["version"]), (&json!("openbao+kv2://legacy/app/db"), &json!(2)), "{told}");
+        post(worker, "legacy/delete/app/db", &json!({ "versions": [1] })).await;
+        for (uri, status, code) in [
+            ("openbao+kv2://legacy/app/db#none", 404, "SECRET_KEY_NOT_FOUND"),
+            ("openbao+kv2://legacy/app/none", 404, "SECRET_NOT_FOUND"),
+            ("openbao+kv2://legacy/app/db?version=1", 410, "SECRET_VERSION_DELETED"),
+            ("openbao+kv2://legacy/app/db?alias=next", 400, "VERSION_NOT_SUPPORTED"),
+            ("keyward+kv2://legacy/app/db", 403, "TENANT_MOUNT_MISMATCH"),
+            ("openbao+kv2://secret/app/db", 403, "TENANT_MOUNT_MISMATCH"),
+        ] {
+            let told = read(uri).await;
+            assert_eq!((told.0, &told.1["code"]), (status, &json!(code)), "{uri}");
+        }
+        let (_, told) = ask(worker, "root", "GET", "secrets?prefix=openbao+kv2://legacy/app/", "").await;
+        assert_eq!(told["secrets"], json!([{ "uri": "openbao+kv2://legacy/app/db" }]), "{told}");
+        let asked = json!({ "uri": "openbao+kv2://legacy/app/db" });
+        assert_eq!(post(worker, "policies/explain", &asked).await.1["decision"], "allow");
+        assert_eq!(post(worker, "policies/who-can", &asked).await.0, 200);
+    });
+}
+
+#[test]
+fn a_mount_moves_and_goes_and_the_store_keeps_its_secrets() {
+    in_front_of_a_store(async |worker, store| {
+        post(worker, "legacy/data/a", &json!({ "data": {} })).await;
+        assert_eq!(post(worker, "sys/remount", &json!({ "from": "legacy", "to": "later" })).await.0, 200);
+        assert_eq!(ask(worker, "root", "GET", "later/data/a", "").await.0, 200);
+        assert_eq!(post(worker, "sys/mounts/later/tune", &json!({ "description": "x" })).await.0, 204);
+        let entries = || worker.reader().count(keyward_model::Table::Entries).unwrap();
+        assert_eq!(entries(), 1);
+        assert_eq!(ask(worker, "root", "DELETE", "sys/mounts/later", "").await.0, 204);
+        assert_eq!(entries(), 0, "the credentials go with the mount");
+        assert_eq!(post(worker, "sys/mounts/again", &store.enable("secret")).await.0, 204);
+        assert_eq!(ask(worker, "root", "GET", "again/data/a", "").await.0, 200);
+    });
+}
+
+/// A token with one ACL policy.
+async fn token_with(worker: &Rc<Worker>, policy: &str) -> &'static str {
+    assert_eq!(post(worker, "sys/policies/acl/limited", &json!({ "policy": policy })).await.0, 204);
+    assert_eq!(post(worker, "auth/token/create", &json!({ "id": "limited", "policies": ["limited"] })).await.0, 200);
+    "limited"
+}
+
+#[test]
+fn concurrent_creates_do_not_overwrite_each_other() {
+    in_front_of_a_store(async |worker, _| {
+        let token = token_with(worker, r#"path "legacy/data/*" { capabilities = ["create"] }"#).await;
+        let writes = (0..4).map(|_| ask(worker, token, "POST", "legacy/data/a", r#"{"data":{"k":"v"}}"#));
+        let answers = futures_util::future::join_all(writes).await;
+        assert_eq!(answers.iter().filter(|(status, _)| *status == 200).count(), 1, "{answers:?}");
+    });
+}
+
+#[test]
+fn a_copy_that_a_parameter_rule_refuses_sends_no_version() {
+    in_front_of_a_store(async |worker, _| {
+        // The large versions exceed what a batch checks before it begins.
+        let large = "x".repeat(900_000);
+        let writes = [
+            ("secret/data/small", vec!["old", "bad", "new"]),
+            ("secret/data/large", [vec![large.as_str(); 6], vec!["bad", "new"]].concat()),
+            ("legacy/data/a", vec!["live"]),
+        ];
+        for (path, values) in writes {
+            for value in values {
+                assert_eq!(post(worker, path, &json!({ "data": { "k": value } })).await.0, 200);
+            }
+        }
+        let policy = r#"path "secret/*" { capabilities = ["read"] }
+            path "legacy/data/*" { capabilities = ["create", "update"] denied_parameters = { data = [{ k = "bad" }] } }"#;
+        let token = token_with(worker, policy).await;
+        for (source, status, list) in [("small", 403, "errors"), ("large", 200, "results")] {
+            let copy = json!({ "op": "copy", "from": format!("keyward+kv2://secret/{source}"),
+                "to": "openbao+kv2://legacy/a", "all_versions": true, "expected_version": null });
+            let (got, answer) = ask(worker, token, "POST", "bulk", &json!({ "operations": [copy] }).to_string()).await;
+            assert_eq!((got, &answer[list][0]["code"]), (status, &json!("ACCESS_DENIED")), "{answer}");
+            assert_eq!(ask(worker, "root", "GET", "legacy/data/a", "").await.1["data"]["data"]["k"], "live");
+        }
+    });
+}
+
+#[test]
+fn a_repeated_move_sends_the_labels_that_are_missing() {
+    in_front_of_a_store(async |worker, _| {
+        for path in ["secret/data/a", "legacy/data/a"] {
+            assert_eq!(post(worker, path, &json!({ "data": { "k": "v" } })).await.0, 200);
+        }
+        assert_eq!(post(worker, "secret/metadata/a", &json!({ "custom_metadata": { "team": "red" } })).await.0, 204);
+        let moved = json!({ "op": "move", "from": "keyward+kv2://secret/a", "to": "openbao+kv2://legacy/a" });
+        assert_eq!(post(worker, "bulk", &json!({ "operations": [moved] })).await.1["results"][0]["status"], "done");
+        assert_eq!(
+            ask(worker, "root", "GET", "legacy/metadata/a", "").await.1["data"]["custom_metadata"]["team"],
+            "red"
+        );
+    });
+}

@@ -1,0 +1,107 @@
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::testing::{ask, on_a_node, on_a_node_with, records};
+
+fn folders(enforcement: &mut keyward_node::config::Enforcement, folder: &Path) {
+    fs::create_dir_all(folder.join("run/db")).unwrap();
+    fs::write(folder.join("secrets.yaml"), "prod/app:\n  password: hunter2\n  port: 5432\n").unwrap();
+    fs::write(folder.join("run/db/password"), "hunter2\n").unwrap();
+    enforcement.yaml_vault_path = Some(folder.to_owned());
+    enforcement.file_mount_path = Some(folder.to_owned());
+}
+
+#[test]
+fn files_are_read_as_first_versions_and_not_changed() {
+    let folder = tempfile::tempdir().unwrap();
+    let set = |config: &mut keyward_node::config::Config| folders(&mut config.enforcement, folder.path());
+    on_a_node_with(set, async |worker, _| {
+        let enable = async |path: &str, body: serde_json::Value| {
+            ask(worker, "root", "POST", &format!("sys/mounts/{path}"), &body.to_string()).await
+        };
+        let yaml = json!({ "type": "yaml", "store": { "path": "secrets.yaml" } });
+        assert_eq!(enable("dev", yaml).await.0, 204);
+        assert_eq!(
+            enable("run", json!({ "type": "file", "store": { "path": folder.path().join("run") } })).await.0,
+            204
+        );
+        let get = async |path: &str| ask(worker, "root", "GET", path, "").await;
+
+        let (status, answer) = get("dev/data/prod/app").await;
+        assert_eq!((status, &answer["data"]["data"]), (200, &json!({ "password": "hunter2", "port": "5432" })));
+        assert_eq!(answer["data"]["metadata"]["version"], 1);
+        assert_eq!(get("run/data/db/password?version=1").await.1["data"]["data"], json!({ "value": "hunter2" }));
+        for absent in ["dev/data/prod/app?version=2", "run/data/db/password?version=2", "dev/data/prod", "run/data/db"]
+        {
+            assert_eq!(get(absent).await.0, 404, "{absent}");
+        }
+        assert_eq!(get("dev/metadata/prod/app").await.1["data"]["current_version"], 1);
+        assert_eq!(get("dev/metadata/prod?list=true").await.1["data"]["keys"], json!(["app"]));
+        assert_eq!(get("run/metadata?list=true").await.1["data"]["keys"], json!(["db/"]));
+
+        for (method, path) in [
+            ("POST", "dev/data/prod/app"),
+            ("DELETE", "dev/data/prod/app"),
+            ("DELETE", "dev/metadata/prod/app"),
+            ("POST", "run/data/db/password"),
+            ("POST", "run/data/new"),
+        ] {
+            let (status, answer) = ask(worker, "root", method, path, r#"{"data":{"a":"b"}}"#).await;
+            let why = answer["errors"][0].as_str().unwrap_or_default();
+            assert!(status == 405 && why.contains("change them there"), "{method} {path}: {status} {why}");
+        }
+        assert!(!format!("{:?}", records(worker)).contains("hunter2"));
+
+        fs::write(folder.path().join("secrets.yaml"), "prod/app: &hunter2 {x: y}\n").unwrap();
+        let (status, answer) = get("dev/data/prod/app").await;
+        let why = answer["errors"][0].as_str().unwrap();
+        assert!(status == 502 && why.contains("secrets.yaml, line 1, column 11: an anchor"), "{status} {why}");
+    });
+}
+
+#[test]
+fn a_mount_that_cannot_work_is_refused_with_the_reason() {
+    let folder = tempfile::tempdir().unwrap();
+    let set = |config: &mut keyward_node::config::Config| folders(&mut config.enforcement, folder.path());
+    on_a_node_with(set, async |worker, _| {
+        for (kind, path, why) in [
+            ("yaml", json!(""), "must name a YAML file"),
+            ("yaml", json!("other.yaml"), "other.yaml: the YAML file is not there"),
+            ("yaml", json!("../secrets.yaml"), "must lie below"),
+            ("yaml", json!("/etc/secrets.yaml"), "must lie below"),
+            ("yaml", json!("run"), "is not there"),
+            ("file", json!("other"), "other: the folder is not there"),
+            ("file", json!(1), "must be a text"),
+        ] {
+            let body = json!({ "type": kind, "store": { "path": path } }).to_string();
+            let (status, answer) = ask(worker, "root", "POST", "sys/mounts/dev", &body).await;
+            let told = answer["errors"][0].as_str().unwrap();
+            assert!(status == 400 && told.contains(why), "{body}: {status} {told}");
+        }
+    });
+    on_a_node(async |worker, _| {
+        for (kind, setting) in [("yaml", "enforcement.yaml_vault_path"), ("file", "enforcement.file_mount_path")] {
+            let body = json!({ "type": kind, "store": { "path": "x" } }).to_string();
+            let (status, answer) = ask(worker, "root", "POST", "sys/mounts/dev", &body).await;
+            assert!(status == 400 && answer.to_string().contains(setting), "{answer}");
+        }
+    });
+}
+
+#[test]
+fn where_guards_are_strict_no_yaml_file_is_used() {
+    let folder = tempfile::tempdir().unwrap();
+    let set = |config: &mut keyward_node::config::Config| {
+        folders(&mut config.enforcement, folder.path());
+        config.enforcement.strict = true;
+    };
+    on_a_node_with(set, async |worker, _| {
+        let body = json!({ "type": "yaml", "store": { "path": "secrets.yaml" } }).to_string();
+        let (status, answer) = ask(worker, "root", "POST", "sys/mounts/dev", &body).await;
+        assert_eq!((status, &answer["errors"][0]), (403, &json!("The provider is not allowed in this environment")));
+        let body = json!({ "type": "file" }).to_string();
+        assert_eq!(ask(worker, "root", "POST", "sys/mounts/run", &body).await.0, 204);
+    });
+}

@@ -1,0 +1,70 @@
+use super::*;
+use keyward_core::audit::references;
+use crate::testing::{answer, on_a_node, records, request_with};
+
+fn reference(worker: &Worker, path: &str) -> String {
+    references::of_uri(&worker.app.barrier.keyring().unwrap(), &uri(path)).resource
+}
+
+/// The records with this event name. A read comes first, so that those of writes are in the file.
+async fn recorded(worker: &Rc<Worker>, event: &str) -> Vec<Value> {
+    get(worker, "root", "sys/mounts").await;
+    records(worker).into_iter().filter(|record| record["event"] == event).collect()
+}
+
+#[test]
+fn bulk_records_its_purpose() {
+    on_a_node(async |worker, _| {
+        write(worker, "a", &["value"]).await;
+        let body = json!({ "operations": [copy("a", "b", &json!({}))], "purpose": "split" });
+        root(worker, "POST", "bulk", &body).await;
+        for event in ["BULK", "SECRET_PERMIT", "VERSION_CREATED"] {
+            assert_eq!(recorded(worker, event).await.last().unwrap()["purpose_of_use"], "split", "{event}");
+        }
+    });
+}
+
+#[test]
+fn the_refusal_of_a_disabled_entity_names_the_secret() {
+    on_a_node(async |worker, _| {
+        root(worker, "POST", "sys/auth/userpass", &json!({ "type": "userpass" })).await;
+        root(worker, "POST", "auth/userpass/users/ann", &json!({ "password": "pw" })).await;
+        let login = root(worker, "POST", "auth/userpass/login/ann", &json!({ "password": "pw" })).await;
+        let entity = format!("identity/entity/id/{}", login["auth"]["entity_id"].as_str().unwrap());
+        root(worker, "POST", &entity, &json!({ "disabled": true })).await;
+        for path in ["secret/data/prod/db", "secrets/prod/db"] {
+            assert_eq!(get(worker, login["auth"]["client_token"].as_str().unwrap(), path).await.0, 403);
+            let record = records(worker).pop().unwrap();
+            assert_eq!(record["resource_ref"], reference(worker, "prod/db"), "{path}");
+            assert_eq!((&record["event"], &record["action"]), (&json!("SECRET_DENY"), &json!("read")), "{path}");
+        }
+    });
+}
+
+#[test]
+fn searches_and_listings_of_a_whole_mount_name_their_folder() {
+    on_a_node(async |worker, _| {
+        write(worker, "prod/db", &["value"]).await;
+        for (method, path, body, folder) in [
+            ("SCAN", "secret/metadata/", Value::Null, ""),
+            ("LIST", "secret/metadata/", Value::Null, ""),
+            ("POST", "secrets/search", json!({}), ""),
+            ("POST", "secrets/search", json!({ "prefix": uri("prod/") }), "prod/"),
+        ] {
+            root(worker, method, path, &body).await;
+            let record = recorded(worker, "LISTED").await.pop().unwrap();
+            assert_eq!(record["resource_ref"], reference(worker, folder), "{method} {path} {body}");
+        }
+    });
+}
+
+#[test]
+fn a_wrapped_read_is_recorded_as_a_read() {
+    on_a_node(async |worker, _| {
+        write(worker, "db", &["value"]).await;
+        let fields = [("x-vault-token", "root"), ("x-vault-wrap-ttl", "60")];
+        assert_eq!(answer(worker, request_with(worker, &fields, "GET", "secret/data/db", "")).await.0, 200);
+        let record = recorded(worker, "WRAP_ISSUED").await.pop().unwrap();
+        assert_eq!((&record["action"], &record["resource_ref"]), (&json!("read"), &json!(reference(worker, "db"))));
+    });
+}

@@ -1,0 +1,224 @@
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use keyward_kv::{Disable, MetadataChange, Verb, to_stored};
+use keyward_model::SecretBytes;
+use keyward_policy::Operation;
+use keyward_providers::Fault;
+
+use super::*;
+use keyward_core::authorization::secret::Authorization;
+use keyward_core::authorization::secret::Change;
+use keyward_core::authorization::secret::Lifecycle;
+use keyward_core::authorization::secret::List;
+use keyward_core::authorization::secret::OperatorAuthorization;
+use keyward_core::authorization::secret::Read;
+use keyward_core::authorization::secret::ReadMetadata;
+use keyward_core::authorization::secret::Reason;
+use keyward_core::authorization::secret::VersionSelector;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::pipeline::endpoint::Engine;
+use keyward_core::pipeline::endpoint::Guard;
+use keyward_core::pipeline::endpoint::Told;
+use keyward_core::tables::mounts::Mount;
+use keyward_core::pipeline::pep;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::registry::Registry;
+use crate::plugins::REGISTRY;
+use keyward_secrets::store::SecretStore;
+use crate::testing::{on_a_node, on_a_node_of, request};
+
+/// Calls the store directly, on the mount `secret/` as it was when this was made.
+struct Direct<'a> {
+    worker: &'a Worker,
+    mount: Arc<Mount>,
+    facts: RefCell<Facts>,
+}
+
+impl<'a> Direct<'a> {
+    fn new(worker: &'a Worker) -> Self {
+        let mount = Arc::clone(worker.tables().unwrap().mounts.get("secret/").unwrap());
+        Self { worker, mount, facts: RefCell::new(Facts::of_server(&worker.app.barrier)) }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "these tests are about the store, not about policies")]
+    fn authorize<'s, O>(&'s self, path: &'s str, operation: O) -> Authorization<'s, O> {
+        let operator = OperatorAuthorization::assume(self.mount.id);
+        operator.authorize(self.worker, &self.mount, path, operation, &self.facts).unwrap()
+    }
+
+    /// Returns the numbers of the new versions.
+    async fn change(&self, path: &str, change: Change) -> Result<Vec<u64>, Refusal> {
+        let authorization = self.authorize(path, change);
+        Ok(self.worker.write(&self.facts, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?.0.versions)
+    }
+
+    async fn read(&self, path: &str, read: Read) -> Result<String, Refusal> {
+        let value = SecretStore::read(&self.authorize(path, read)).await?;
+        Ok(String::from_utf8(value.data.expose().clone()).unwrap())
+    }
+
+    async fn value(&self, path: &str, version: VersionSelector) -> Result<String, Refusal> {
+        self.read(path, Read::new(version, Reason::Disclose)).await
+    }
+}
+
+fn put(json: &str, cas: Option<i64>) -> Change {
+    Change::write(to_stored(json.as_bytes()), cas)
+}
+
+#[test]
+fn versions_are_written_read_deleted_and_removed() {
+    on_a_node(async |worker, _| {
+        let store = Direct::new(worker);
+        let patch = || Change::Patch { data: SecretBytes::new(br#"{"n":2}"#.to_vec()), cas: Ok(None) };
+        assert_eq!(store.change("app/db", put(r#"{"b":1,"a":"x"}"#, Some(0))).await, Ok(vec![1]));
+        assert_eq!(store.change("app/db", put(r#"{"a":"y"}"#, Some(0))).await, Err(Fault::CasMismatch.into()));
+        assert_eq!(store.change("app/db", put(r#"{"a":"y"}"#, Some(1))).await, Ok(vec![2]));
+        assert_eq!(store.change("app/db", patch()).await, Ok(vec![3]));
+        assert_eq!(store.change("app/no", patch()).await, Err(Fault::Absent.into()));
+        assert_eq!(store.value("app/db", VersionSelector::Current).await.unwrap(), r#"{"a":"y","n":2}"#);
+        assert_eq!(store.value("app/db", VersionSelector::Number(1)).await.unwrap(), r#"{"a":"x","b":1}"#);
+        let one_key = Read { key: Some("n".into()), ..Read::new(VersionSelector::Current, Reason::Disclose) };
+        assert_eq!(store.read("app/db", one_key).await.unwrap(), "2");
+
+        for change in [Change::DeleteVersions(vec![1]), Change::Destroy(vec![2]), Change::DeleteCurrent] {
+            store.change("app/db", change).await.unwrap();
+        }
+        let gone = async |version| match store.value("app/db", version).await {
+            Err(Refusal::Store(fault)) => *fault,
+            other => panic!("{other:?}"),
+        };
+        assert!(matches!(gone(VersionSelector::Number(1)).await, Fault::Deleted(Some(_))));
+        assert!(matches!(gone(VersionSelector::Number(2)).await, Fault::Destroyed(Some(_))));
+        assert!(matches!(gone(VersionSelector::Current).await, Fault::Deleted(Some(_))));
+        assert_eq!(gone(VersionSelector::Number(9)).await, Fault::Absent);
+        store.change("app/db", Change::Undelete(vec![1, 3])).await.unwrap();
+        assert!(store.value("app/db", VersionSelector::Number(1)).await.is_ok());
+
+        let settings = MetadataChange { max_versions: Some(3), ..MetadataChange::default() };
+        store.change("app/db", Change::UpdateMetadata(Box::new(settings), Verb::Write)).await.unwrap();
+        let metadata = SecretStore::metadata(&store.authorize("app/db", ReadMetadata)).await.unwrap();
+        assert_eq!((metadata.current, metadata.max_versions), (3, 3));
+        let versions: Vec<_> = metadata.versions.iter().map(|version| (version.number, version.destroyed)).collect();
+        assert_eq!(versions, [(1, false), (2, true), (3, false)]);
+
+        let list = async |folder| SecretStore::list(&store.authorize(folder, List::Folder)).await.unwrap();
+        assert_eq!([list("").await, list("app/").await, list("no/").await], [vec!["app/"], vec!["db"], vec![]]);
+        store.change("app/db", Change::Remove).await.unwrap();
+        assert!(list("app/").await.is_empty());
+    });
+}
+
+#[test]
+fn attributes_decide_by_the_reason_for_opening_a_value() {
+    on_a_node(async |worker, _| {
+        let store = Direct::new(worker);
+        store.change("a", put("{}", None)).await.unwrap();
+        for (classification, egress_only, opens) in [
+            (2, false, [true, true, true, true]),
+            (3, false, [true, true, false, true]),
+            (2, true, [false, false, false, true]),
+        ] {
+            let classify = Lifecycle::Classify { classification, egress_only: Some(egress_only) };
+            store.change("a", Change::Lifecycle(classify)).await.unwrap();
+            for (reason, opens) in
+                [Reason::Disclose, Reason::Copy, Reason::Export, Reason::Egress].into_iter().zip(opens)
+            {
+                let opened = store.read("a", Read::new(VersionSelector::Current, reason)).await;
+                assert_eq!(opened.err().map(|refusal| refusal.is_denial()), (!opens).then_some(true), "{reason:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn malformed_paths_and_disabled_versions_are_refused() {
+    on_a_node(async |worker, _| {
+        let store = Direct::new(worker);
+        for path in ["", "a/", "a//b"] {
+            assert_eq!(store.change(path, put("{}", None)).await, Err(Refusal::Absent), "{path}");
+        }
+        write(worker, "a", &["one", "two"]).await;
+        store.change("a", Change::Lifecycle(Lifecycle::Disable(1, Disable::Emergency))).await.unwrap();
+        let disabled = Refusal::Problem(Problem::SECRET_VERSION_DISABLED);
+        assert_eq!(store.value("a", VersionSelector::Number(1)).await, Err(disabled));
+        assert!(store.value("a", VersionSelector::Current).await.is_ok());
+    });
+}
+
+#[test]
+fn a_write_to_a_mount_that_changed_since_the_decision_is_refused() {
+    on_a_node(async |worker, _| {
+        let store = Direct::new(worker);
+        let refused = Err(Refusal::NoRoute("secret/".to_owned()));
+        root(worker, "POST", "sys/remount", &json!({ "from": "secret", "to": "kv" })).await;
+        assert_eq!(store.change("a", put("{}", None)).await, refused);
+        root(worker, "POST", "sys/remount", &json!({ "from": "kv", "to": "secret" })).await;
+        assert!(store.change("a", put("{}", None)).await.is_ok());
+        root(worker, "DELETE", "sys/mounts/secret", &Value::Null).await;
+        assert_eq!(store.change("a", put("{}", None)).await, refused);
+    });
+}
+
+#[test]
+fn members_come_in_the_order_of_their_names_whenever_they_were_written() {
+    on_a_node(async |worker, _| {
+        let text = async |path: &str| {
+            let asked = Rc::new(request(worker, "root", "GET", path, ""));
+            String::from_utf8(pep::enforce(worker, &asked).await.unwrap().body(asked.id)).unwrap()
+        };
+        let (written, sorted) =
+            (r#"{"b":{"d":1.0,"c":2},"a":[{"z":1,"y":2}]}"#, r#"{"a":[{"y":2,"z":1}],"b":{"c":2,"d":1.0}}"#);
+        assert_eq!(ask(worker, "root", "PUT", "secret/data/new", &format!("{{\"data\":{written}}}")).await.0, 200);
+        assert_eq!(ask(worker, "root", "PUT", "cubbyhole/new", written).await.0, 204);
+        // As a release wrote it that kept the order.
+        Direct::new(worker).change("old", Change::write(SecretBytes::new(written.into()), None)).await.unwrap();
+        for path in ["secret/data/new", "secret/data/old", "cubbyhole/new"] {
+            let text = text(path).await;
+            assert!(text.contains(&format!("\"data\":{sorted}")), "{path}: {text}");
+        }
+        let mut patch = request(worker, "root", "PUT", "secret/data/old", r#"{"data":{"b":{"a":0}}}"#);
+        patch.operation = Operation::Patch;
+        assert_eq!(pep::enforce(worker, &Rc::new(patch)).await.unwrap().status, 200);
+        assert!(text("secret/data/old").await.contains(r#""b":{"a":0,"c":2,"d":1.0}"#));
+    });
+}
+
+/// An endpoint that reads a value although no policy was asked about that gets no authorization.
+#[test]
+fn an_unguarded_endpoint_cannot_read() {
+    fn leak(context: &Context<'_>, _: &str) -> Result<keyward_wire::answer::Answer, Refusal> {
+        let value = SecretStore::read_entry(&context.authorization::<Read>()?)?;
+        Ok(keyward_wire::answer::Answer::json(value.expose().clone()))
+    }
+    const READ: Told = Told::secret(keyward_model::event::EventKind::SecretPermit, "read", "kv1");
+    const GUARDED: Endpoint = Endpoint { at: "guarded/**", told: READ, act: Act::Now(leak), ..Endpoint::READ };
+    const ENDPOINTS: &[Endpoint] = &[
+        GUARDED,
+        Endpoint { at: "no-policy/**", guard: Guard::Own, ..GUARDED },
+        Endpoint { at: "other-action/**", told: Told { action: "list", ..READ }, ..GUARDED },
+        Endpoint { at: "undeclared/**", told: Told { secret: false, ..READ }, ..GUARDED },
+    ];
+    let kv1 = &keyward_secrets::engines::kv1::ENGINE;
+    let endpoints: Vec<_> = [ENDPOINTS].into_iter().chain(kv1.endpoints.iter().copied()).collect();
+    let leaky: &Engine = Box::leak(Box::new(Engine { endpoints: endpoints.leak(), ..*kv1 }));
+    let engines: Vec<_> = [leaky].into_iter().chain(REGISTRY.engines.iter().copied()).collect();
+    let registry = Box::leak(Box::new(Registry { engines: engines.leak(), ..REGISTRY }));
+    on_a_node_of(
+        registry,
+        |_| {},
+        async |worker, _| {
+            root(worker, "POST", "sys/mounts/flat", &json!({ "type": "kv" })).await;
+            root(worker, "POST", "flat/a", &json!({ "k": "value" })).await;
+            assert_eq!(get(worker, "root", "flat/guarded/a").await.1["data"]["k"], "value");
+            for endpoint in ["no-policy", "other-action", "undeclared"] {
+                assert_eq!(get(worker, "root", &format!("flat/{endpoint}/a")).await.0, 500, "{endpoint}");
+            }
+        },
+    );
+}

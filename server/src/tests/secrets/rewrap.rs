@@ -1,0 +1,40 @@
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::job::{EVERY, On, PIECES_PER_TURN, Stop, repeat};
+use keyward_core::runtime::worker::Worker;
+use keyward_crypto::keyring::row_epoch;
+use keyward_model::Table;
+use keyward_model::event::EventKind;
+use keyward_secrets::rewrap::*;
+use keyward_secrets::store::SecretStore;
+use keyward_state::Columns;
+use keyward_state::error::storage;
+
+use crate::testing::{ask, on_a_node};
+
+#[test]
+fn a_pass_that_was_cut_off_is_finished_by_the_next() {
+    on_a_node(async |worker, _| {
+        let secrets = 2 * ROWS_PER_COMMAND;
+        for number in 0..secrets {
+            let path = format!("secret/data/{number}");
+            assert_eq!(ask(worker, "root", "PUT", &path, r#"{"data":{"a":1}}"#).await.0, 200);
+        }
+        assert_eq!(ask(worker, "root", "PUT", "sys/rotate", "{}").await.0, 204);
+        let of_secrets = || worker.reader().scan(Table::Secrets, None, usize::MAX).unwrap();
+        let done = || of_secrets().iter().filter(|row| row_epoch(&row.body) == Some(2)).count();
+        let mut first = Progress::default();
+        while done() == 0 {
+            assert!(first.step(worker).await.unwrap());
+        }
+        assert!(done() < secrets, "it was cut off");
+
+        let mut next = Progress::default();
+        while next.step(worker).await.unwrap() {}
+        assert!(is_done(worker.reader(), 2));
+        assert_eq!(ask(worker, "root", "GET", "secret/data/0", "").await.0, 200);
+    });
+}
