@@ -47,9 +47,9 @@ pub(crate) enum SealKey {
 #[serde(deny_unknown_fields)]
 struct File {
     format: u32,
-    #[serde(with = "crate::uuid")]
+    #[serde(with = "keyward_node::uuid")]
     cluster: Id,
-    #[serde(with = "crate::uuid")]
+    #[serde(with = "keyward_node::uuid")]
     node: Id,
     #[serde(with = "secret_text")]
     audit_key: Secret<String>,

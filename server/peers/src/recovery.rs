@@ -21,7 +21,7 @@ use crate::node::{ClusterError, make_folder};
 pub struct Recovery {
     format: u32,
     /// The id that the cluster gets: whoever knows it by the old one is not of it.
-    #[serde(with = "crate::uuid")]
+    #[serde(with = "keyward_node::uuid")]
     pub cluster: Id,
     /// When it was begun.
     pub at: Timestamp,

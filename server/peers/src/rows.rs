@@ -44,7 +44,7 @@ pub struct AuthorityRow {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
     /// The node's id.
-    #[serde(with = "crate::uuid")]
+    #[serde(with = "keyward_node::uuid")]
     pub node: Id,
     /// What people call it.
     pub name: String,

@@ -20,10 +20,10 @@ pub struct Manifest {
     /// The moment whose state it holds.
     pub created: Timestamp,
     /// The installation whose keys encrypt it. A restore keeps this id.
-    #[serde(with = "crate::uuid")]
+    #[serde(with = "keyward_node::uuid")]
     pub domain: Id,
     /// The cluster that made it. A restored cluster has a new id.
-    #[serde(with = "crate::uuid")]
+    #[serde(with = "keyward_node::uuid")]
     pub cluster: Id,
     /// The last log entry in it.
     pub index: u64,
