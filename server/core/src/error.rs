@@ -1,7 +1,7 @@
-//! Why a request is not answered, and the one place that knows status codes.
+//! Request errors and their HTTP status codes.
 //!
-//! Every refusal goes through [`Refusal::parts`]: the status, the body that the caller learns, and the code that the
-//! audit record carries. Texts of the compatible face are those of Vault's API; nothing internal reaches a caller.
+//! [`Refusal::parts`] maps every error to a status, a response body and an audit code. The Vault API uses Vault's
+//! texts; internal details never reach a caller.
 
 pub mod failure;
 mod problem;
@@ -19,26 +19,26 @@ use serde_json::{Value, json};
 
 use crate::error::replay::Done;
 
-/// Why a request is not answered.
+/// The reason a request failed.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Refusal {
-    /// The input is wrong: 400 with this text.
+    /// Invalid input: 400 with this text.
     Malformed(Cow<'static, str>),
-    /// The input is wrong, said the way Vault wraps an error of a handler: 400 with `1 error occurred: …`.
+    /// Invalid input, wrapped like a handler error in Vault: 400 with `1 error occurred: …`.
     MalformedList(Cow<'static, str>),
-    /// The input is wrong: 500 with this text, as Vault says it, though it is the caller's mistake.
+    /// Invalid input that Vault reports as 500 with this text, although it is the caller's mistake.
     Unnamed(Cow<'static, str>),
     /// 400 without a text.
     MalformedSilent,
-    /// No token, or none that is valid: 403, whether or not the thing exists.
+    /// A missing or invalid token: 403, whether or not the resource exists.
     Unauthenticated,
-    /// A valid token that may not do this: 403, whether or not the thing exists.
+    /// A valid token without permission: 403, whether or not the resource exists.
     Denied,
     /// 403 with a text that clients look for.
     Forbidden(Cow<'static, str>),
-    /// Wrong credentials at a log-in: 400 with this text, which must be the same whatever is wrong with them.
+    /// Wrong login credentials: 400 with this text, which must not reveal what was wrong.
     LoginFailed(&'static str),
-    /// There is nothing there: 404, only to one who may read there.
+    /// Not found: 404, only for callers who may read the path.
     Absent,
     /// 404 with a text.
     AbsentBecause(Cow<'static, str>),
@@ -48,74 +48,74 @@ pub enum Refusal {
     NoRoute(String),
     /// The mount has no such path: 404.
     UnsupportedPath,
-    /// The path has no such verb: 405.
+    /// The path does not support the method: 405.
     UnsupportedOperation,
-    /// The same, as Vault says it of a path that takes no token: 405 with the bare text.
+    /// The same for an unauthenticated path, where Vault returns 405 with the bare text.
     UnsupportedOperationOpen,
-    /// Not a verb of this API: 405, before any token is looked at.
+    /// A method that this API does not have: 405, before the token is checked.
     UnknownVerb,
     /// PATCH with a content type other than merge-patch: 415.
     MediaType(String),
     /// Over the body limit: 413.
     TooLarge,
-    /// Within the body limit, yet larger than what one entry of the log takes: 413 with both sizes.
+    /// Within the body limit, but too large for one log entry: 413 with both sizes.
     EntryTooLarge {
         /// Bytes of the write.
         bytes: usize,
-        /// Bytes that fit.
+        /// The limit in bytes.
         bytes_max: usize,
     },
-    /// Over the rate of this source: 429; seconds until the next try.
+    /// Rate limited: 429, with the seconds to wait.
     TooMany(u64),
     /// The server is sealed or not initialised: 503.
     Sealed,
-    /// For now it cannot be done: 503. The text says what is the matter and whether to try again.
+    /// Temporarily unavailable: 503. The text gives the cause and whether to retry.
     Unavailable(Cow<'static, str>),
-    /// This node does not lead, and nothing was changed: 503, unless the leader is asked instead.
+    /// This node is not the leader and changed nothing: 503, unless the request is forwarded.
     NotLeader,
-    /// It was begun, and whether it was done is not known: 503.
+    /// The write was started and its outcome is unknown: 503.
     OutcomeUnknown,
-    /// It came with the id of a write that was done: 409, where that one's answer was not kept.
+    /// The idempotency key belongs to a completed write: 409, if its response was not stored.
     Repeated(Box<Done>),
     /// An audit record could not be written, so nothing was done: 503.
     AuditUnavailable,
-    /// A defect of ours or damaged data: 500 with a constant text, on the native face also the request's id. The detail goes
-    /// to the log under that id, and must quote no value.
+    /// A bug or damaged data: 500 with a constant text and, on the native API, the request id. The detail is logged
+    /// under that id and must not quote a value.
     Internal(Cow<'static, str>),
-    /// What this node has on its disk is not what it wrote: as an internal error for the caller, and more for the node
-    /// (`App::note_damage`). Nothing that a caller sends may lead here.
+    /// Data on this node's disk differs from what it wrote. The caller sees an internal error; the node also reacts
+    /// (`App::note_damage`). Caller input must never cause this.
     Integrity(Cow<'static, str>),
-    /// The store that keeps the secrets of a mount did not do it.
+    /// The mount's secret store failed.
     Store(Box<Fault>),
-    /// Native face: a typed problem by its code in the registry.
+    /// A typed problem of the native API.
     Problem(Problem),
-    /// The same, with what helps the caller to do better.
+    /// A typed problem with details for the caller.
     Explained(Problem, Detail),
-    /// The same, because of these items of the request.
+    /// A typed problem caused by these items of the request.
     Items(Problem, Vec<ItemFault>),
 }
 
-/// What is wrong with one item of a request.
+/// The error of one item of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ItemFault {
-    /// Its place in the list.
+    /// The item's index.
     pub index: usize,
-    /// What it is.
+    /// The problem.
     pub problem: Problem,
-    /// What helps the caller to do better: constant text.
+    /// A constant hint for the caller.
     pub text: Option<&'static str>,
 }
 
-/// What a problem document says beside its title.
+/// The detail of a problem document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// Constant text: nothing of the request or of the data is ever in it.
+    /// Constant text that never includes request or stored data.
     Text(&'static str),
     /// Where the alias points, for a caller who may read the secret's metadata.
     Actual(Option<u64>),
 }
 
-/// What becomes of a refusal on the wire and in the audit record.
+/// An error as it appears in the response and in the audit record.
 #[derive(Debug, PartialEq)]
 pub struct Parts {
     /// HTTP status.
@@ -128,13 +128,13 @@ pub struct Parts {
     pub retry_after: Option<u64>,
 }
 
-/// What the compatible face tells whoever came with a token that is not valid, whatever is wrong with it.
+/// The Vault API's error for a token that is invalid for any reason.
 ///
-/// WHY: HashiCorp's Agent and Proxy log in anew only where they read `invalid token`. Nobody learns more by it: who comes with
-/// a valid token is refused in other words, too.
+/// HashiCorp's Agent and Proxy log in again only if they see `invalid token`. This reveals nothing new: a valid token
+/// is denied with a different text anyway.
 const INVALID_TOKEN: &str = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
 
-/// What a caller is told where nobody knows what became of a request.
+/// The message for a request whose outcome is unknown.
 pub(super) const UNKNOWN: &str = "it is not known whether this was done: read before you try again, or send it again with the \
                        Idempotency-Key that it came with";
 
@@ -169,16 +169,16 @@ impl Refusal {
         Self::Internal(detail.into())
     }
 
-    /// 500: a row or kept answer is not what we write. Of serde's error only the place goes to the log, since its text may
-    /// quote the value that it found.
+    /// 500: a row or stored response does not decode. Only the position is logged, since serde's message may quote the
+    /// value.
     #[expect(clippy::needless_pass_by_value, reason = "used as a function in map_err")]
     pub fn damaged(what: &str, error: serde_json::Error) -> Self {
         Self::internal(format!("{what} does not decode, from byte {} on", error.column()))
     }
 
-    /// 503 for what stands below a mount that is closed for now.
+    /// 503 for a path below a temporarily closed mount.
     pub fn mount_closed() -> Self {
-        Self::Unavailable("this mount is being changed and comes back in a moment; try again".into())
+        Self::Unavailable("this mount is being changed and is briefly unavailable; try again".into())
     }
 
     /// A typed problem with a constant text.
@@ -186,7 +186,7 @@ impl Refusal {
         Self::Explained(problem, Detail::Text(text))
     }
 
-    /// The same as [`Refusal::parts`] for a request that brought a token.
+    /// Like [`Refusal::parts`], for a request that presented a token.
     pub fn parts_with_token(&self) -> Parts {
         let parts = self.parts();
         match self {
@@ -195,7 +195,7 @@ impl Refusal {
         }
     }
 
-    /// The status, body and code of the compatible face.
+    /// Returns the status, body and code for the Vault API.
     pub fn parts(&self) -> Parts {
         let errors = |status, code, texts: Vec<String>| Parts {
             status,
@@ -244,7 +244,7 @@ impl Refusal {
                 Parts { retry_after: Some(1), ..errors(503, "UNAVAILABLE", vec![text.to_string()]) }
             }
             Self::NotLeader => {
-                Self::Unavailable("no node leads at the moment: nothing was changed; try again".into()).parts()
+                Self::Unavailable("there is no leader at the moment: nothing was changed; try again".into()).parts()
             }
             Self::OutcomeUnknown => Self::Unavailable(UNKNOWN.into()).parts(),
             Self::Repeated(done) => errors(409, Problem::ALREADY_DONE.code, vec![done.told()]),
@@ -253,7 +253,7 @@ impl Refusal {
                 ..errors(
                     503,
                     "AUDIT_UNAVAILABLE",
-                    vec!["the audit record could not be written, so nothing was done; free disk space for the audit folder".into()],
+                    vec!["the audit record could not be written, so nothing was done; free disk space for the audit directory".into()],
                 )
             },
             Self::Internal(_) | Self::Integrity(_) => errors(500, "INTERNAL", vec![multierror("internal error")]),
@@ -261,7 +261,7 @@ impl Refusal {
                 Fault::Absent | Fault::Deleted(_) | Fault::Destroyed(_) => Self::Absent.parts(),
                 Fault::CasMismatch => Self::malformed(KvError::CasMismatch.to_string()).parts(),
                 Fault::Invalid(text) => Self::malformed(text.to_string()).parts(),
-                // WHY: clients of Vault take a 501 for a server that is not initialised.
+                // Vault clients interpret 501 as an uninitialised server.
                 Fault::Unsupported(_) => errors(405, Problem::PROVIDER_NOT_SUPPORTED.code, vec![fault.to_string()]),
                 other => {
                     let problem = Problem::from(other);
@@ -279,7 +279,7 @@ impl Refusal {
         }
     }
 
-    /// Whether a decision refused this, and not a fault: what records call a denial.
+    /// Returns whether this is audited as a denial rather than as a fault.
     pub fn is_denial(&self) -> bool {
         match self {
             Self::Unauthenticated | Self::Denied | Self::Forbidden(_) | Self::LoginFailed(_) => true,
@@ -288,12 +288,12 @@ impl Refusal {
         }
     }
 
-    /// Whether it is about what was asked for, and would not stand in the way of something else that is asked for with it.
+    /// Returns whether the error affects only one item of a request, not the others.
     pub fn is_about_an_item(&self) -> bool {
         matches!(self, Self::Denied | Self::Forbidden(_) | Self::Problem(_) | Self::Explained(..))
     }
 
-    /// The same for the item at `index` of a request.
+    /// Converts this into the error of the item at `index`.
     pub fn of_item(&self, index: usize) -> ItemFault {
         let text = match self {
             Self::Explained(_, Detail::Text(text)) => Some(*text),
@@ -302,7 +302,7 @@ impl Refusal {
         ItemFault { index, problem: self.problem(), text }
     }
 
-    /// The typed problem of the native face.
+    /// Returns the typed problem for the native API.
     pub fn problem(&self) -> Problem {
         match self {
             Self::Problem(problem) | Self::Explained(problem, _) | Self::Items(problem, _) => *problem,
@@ -381,7 +381,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_never_carries_its_detail_to_the_caller() {
+    fn internal_detail_does_not_reach_the_caller() {
         let parts = Refusal::internal("row 7 of table secrets is damaged").parts();
         assert_eq!(parts.status, 500);
         assert!(!parts.body.unwrap().to_string().contains("row 7"));

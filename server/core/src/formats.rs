@@ -1,11 +1,17 @@
-//! The format gate: what an older release cannot read is written only when every member can read it.
+//! The format gate: data in a new format is written only once every member can read it.
 //!
-//! Formats are numbers that grow by one. Format 1 is that of the releases that have no gate. Format 2 adds the tables from
-//! `tenants` on, kinds of mounts that are named freely, several audit records in one command, and fields that those releases
-//! would drop. Format 3 adds rules, and to the record of a secret what they ask of it. Format 4 adds mounts whose secrets
-//! stand elsewhere. Format 5 adds what is imported from a snapshot of Vault. Each member tells which format it knows, beside
-//! its version (`peers::rows`). The row of the tenant says which one is in use; without a row it is format 1. A command that
-//! writes something new calls [`demand`] first. From then on no node can go back to an older release.
+//! Formats are consecutive numbers:
+//!
+//! 1. Releases without the gate.
+//! 2. The tables from `tenants` on, arbitrary mount kinds, several audit records per command, and fields that older
+//!    releases would drop.
+//! 3. Rules, and the attributes of a secret that they use.
+//! 4. Mounts backed by external stores.
+//! 5. Data imported from a Vault snapshot.
+//!
+//! Each member publishes its supported format next to its version (`peers::rows`). The tenant row holds the format in
+//! use; without that row it is 1. A command that writes newer data calls [`require`] first. After that, no node can be
+//! downgraded.
 
 use keyward_crypto::Keyring;
 use keyward_model::Table;
@@ -20,23 +26,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
 
-/// The format that is in use where nothing says so.
+/// The format in use when there is no tenant row.
 pub const FIRST: u32 = 1;
 
 /// The row of a tenant.
 #[derive(Debug, Serialize, Deserialize)]
 struct TenantRow {
-    /// What people call it.
+    /// The tenant's name.
     name: String,
     /// The format that is in use.
     format: u32,
 }
 
-/// Makes sure that this command may write `format`: puts it in use if every member knows it. Costs a look-up where it is in
-/// use already.
+/// Ensures that this command may write `format`, enabling it if every member supports it. Costs one lookup if it is
+/// already in use.
 ///
 /// # Errors
-/// [`Refusal::Malformed`], which names the members that do not know it. A row cannot be read.
+/// [`Refusal::Malformed`] naming the members without support, or a row cannot be read.
 pub fn demand(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
     if in_use(draft)? >= format {
         return Ok(());
@@ -57,7 +63,7 @@ pub fn demand(draft: &mut Draft<'_>, format: u32) -> Result<(), Refusal> {
     Ok(draft.put(Table::Tenants, &Tenant::DEFAULT.key(), Columns::default(), &body)?)
 }
 
-/// The format that is in use, as all commands before this one leave it.
+/// Returns the format in use, as seen by the draft.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -66,7 +72,7 @@ pub fn in_use(draft: &mut Draft<'_>) -> Result<u32, Refusal> {
     row.map_or(Ok(FIRST), |opened| decode(opened.body.expose()))
 }
 
-/// The format that is in use in the state.
+/// Returns the format in use in the applied state.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -75,15 +81,15 @@ pub fn load(keyring: &Keyring, reader: &Reader) -> Result<u32, Refusal> {
     decode(open(keyring, Table::Tenants, &row)?.body.expose())
 }
 
-/// Whether this node can go on with data in `format`.
+/// Checks that this node supports `format`.
 ///
 /// # Errors
-/// Why not, and what to do.
+/// A message with the cause and the remedy.
 pub fn check(format: u32) -> Result<(), String> {
     if format <= build::FORMAT { Ok(()) } else { Err(too_old(format)) }
 }
 
-/// What a node is told whose release does not know `format`.
+/// Returns the error message for a node whose release does not support `format`.
 pub fn too_old(format: u32) -> String {
     format!(
         "the data of this cluster is in format {format}, which this node's release of keyward does not know\n\

@@ -1,4 +1,4 @@
-//! Who is calling: tokens, entities and groups, login credentials, and proof of the sender.
+//! Caller identity: tokens, entities and groups, login credentials, and proof of possession.
 
 pub mod credentials;
 pub mod sender;

@@ -1,4 +1,4 @@
-//! The enforcement core: every request passes through it, whichever feature answers.
+//! The enforcement core: every request passes through it, whichever feature handles it.
 //!
 //! The modules are layers, declared from the bottom up; each uses only those before it. Start with [`pipeline::pep`], which has
 //! the steps of a request.

@@ -7,23 +7,23 @@ use keyward_policy::Operation;
 
 use crate::error::{Problem, Refusal};
 use crate::request::Face;
-/// Whether something may be done, and if not, why.
+/// The outcome of an authorization decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It may.
+    /// The action is allowed.
     Allowed,
     /// No source permits it, or an ACL policy says `deny`.
     NotPermitted,
     /// A rule forbids it, or could not be evaluated.
     Forbidden,
-    /// The permitting rules demand what cannot be done here.
+    /// The permitting rules have an obligation that this server cannot fulfil.
     Unfulfillable,
     /// The tenant may not use the mount.
     OtherMount,
 }
 
 impl Outcome {
-    /// How this is refused on a face; `None` if it is not. Vault's face does not tell one reason from another.
+    /// Returns the error for this outcome, or `None` if allowed. The Vault API does not distinguish the reasons.
     pub fn refusal(self, face: Face) -> Option<Refusal> {
         match (self, face) {
             (Self::Allowed, _) => None,
@@ -38,39 +38,39 @@ impl Outcome {
     }
 }
 
-/// A refusal. It holds names and paths, so it does not print.
+/// A denied request. `Debug` omits its names and paths.
 pub struct Refused {
     /// The decision's id.
     pub id: String,
-    /// When the request came in.
+    /// When the request arrived.
     pub at: Timestamp,
-    /// Row key of the token that asked.
+    /// Row key of the caller's token.
     pub token: [u8; 32],
-    /// Whom that stood for.
+    /// The token's entity.
     pub entity: Option<Id>,
-    /// What was to be done.
+    /// The requested action.
     pub action: Option<&'static str>,
-    /// What was refused; `None` if there is no such thing, which nobody learns by asking.
+    /// The details; `None` if the resource does not exist, which is never revealed to the caller.
     pub matter: Option<Matter>,
 }
 
-/// What was refused, and why.
+/// The resource of a denial, and the reasons for it.
 pub struct Matter {
     /// The secret.
     pub uri: String,
-    /// What for.
+    /// The stated purpose.
     pub purpose: Option<String>,
     /// The operation and the path that ACL policies decided about.
     pub acl: (Operation, String),
-    /// What came out.
+    /// The outcome of the decision.
     pub outcome: Outcome,
     /// Ids of the rules that forbade it.
     pub determining: Vec<String>,
-    /// Rules that would have permitted it, and what each asks for.
+    /// Rules that nearly permitted it, each with its requirements.
     pub near: Vec<(String, Vec<String>)>,
-    /// What would have helped.
+    /// A hint on how to get access.
     pub hint: Option<String>,
-    /// Whether the caller may know that: it may read the secret's metadata.
+    /// Whether the caller may see the hint, which requires read access to the secret's metadata.
     pub hinted: bool,
     /// The version of the rules.
     pub rules_version: u64,
@@ -78,6 +78,6 @@ pub struct Matter {
 
 impl fmt::Debug for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Refused").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("Denial").field("id", &self.id).finish_non_exhaustive()
     }
 }

@@ -10,33 +10,35 @@ use keyward_model::event::LogPlace;
 use sha2::Digest as _;
 
 use crate::error::failure::Failure;
-/// Records of applied commands that may wait for the audit file, in bytes: those of all the commands that a leader may have
-/// taken before it hears that it must not, and more.
+/// Most bytes of records that may be pending. Exceeds the records of all commands that a leader can accept before it
+/// learns that it must stop.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
-/// The records of applied commands on their way into the audit file. Their intents are durable in the log, so they are
-/// appended without a flush, and what a full disk does not take now is kept and appended later.
+/// Appends the records of applied commands to the audit file.
+///
+/// Their intents are durable in the Raft log, so no flush is needed. If the disk is full, records are buffered and
+/// appended later.
 pub struct Outcomes {
     journal: Arc<Journal>,
     failure: Arc<Failure>,
     batch: Mutex<Batch>,
     late: AtomicBool,
-    /// While the node starts: what is applied then goes into the file afterwards, behind what a crash kept from it.
+    /// Set during startup: newly applied records are buffered until those lost in a crash have been appended.
     held: AtomicBool,
-    /// What the file had before.
+    /// The end of the file at startup.
     known: Known,
 }
 
-/// How far the file is that a start finds. WHY: the state may be behind it, and then entries are applied again.
+/// The end of the audit file at startup. The state may lag behind it, in which case entries are applied again.
 struct Known {
-    /// The last entry that a record names.
+    /// The index of the last log entry that has a record.
     last: u64,
-    /// The records of that entry, if others of it may be missing.
+    /// The record ids of that entry, if some of its records may be missing.
     there: Vec<String>,
 }
 
 impl Known {
-    /// How many of the entry `index`'s records, given by their intents, are in the file already.
+    /// Returns how many records of entry `index`, given by their intents, are already in the file.
     fn of<'a>(&self, index: u64, intents: impl Iterator<Item = &'a [u8]>) -> usize {
         if index != self.last || self.there.is_empty() {
             return if index <= self.last { usize::MAX } else { 0 };
@@ -48,25 +50,25 @@ impl Known {
 }
 
 impl Outcomes {
-    /// None yet, and none taken before [`Outcomes::open`]. `failure` is told when the journal takes nothing any more.
+    /// Creates a writer that appends nothing until [`WriteRecorder::open`]. Fatal journal errors are reported to
+    /// `failure`.
     pub fn new(journal: Arc<Journal>, failure: Arc<Failure>) -> Self {
         let batch = Mutex::new(journal.batch());
         let known = Known { last: journal.last_index(), there: journal.unfinished().to_vec() };
         Self { journal, failure, batch, late: AtomicBool::new(false), held: AtomicBool::new(true), known }
     }
 
-    /// What is told when the node must stop.
+    /// Returns the signal that stops the node.
     pub fn failure(&self) -> &Arc<Failure> {
         &self.failure
     }
 
-    /// The first entry that the file may lack something of.
+    /// Returns the index of the first entry whose records may be missing from the file.
     pub fn first_missing(&self) -> u64 {
         self.known.last + u64::from(self.known.there.is_empty())
     }
 
-    /// Adds to `batch` what the file lacks of an entry that the state held before the start. `carried` is what each of its
-    /// commands carries.
+    /// Adds to `batch` the records of an entry that the file lacks. `carried` has the intents of each of its commands.
     pub fn make_good<'a>(&self, batch: &mut Batch, place: LogPlace, carried: impl Iterator<Item = &'a [u8]> + Clone) {
         let intents = carried.flat_map(keyward_audit::intents);
         let known = self.known.of(place.index, intents.clone());
@@ -77,20 +79,20 @@ impl Outcomes {
         }
     }
 
-    /// The file has everything that the state held before the start. What was applied since follows, and from now on outcomes
-    /// are recorded as they come.
+    /// Ends startup, once the file has all records of the existing state. Appends the buffered records; later ones are
+    /// appended immediately.
     pub fn open(&self) {
-        // Who records has the batch, too.
+        // The lock excludes concurrent calls of `record`.
         let mut batch = self.lock();
         if !batch.is_empty() {
             self.append(&mut batch);
         }
-        // Last: until then the log keeps all intents.
+        // Cleared last: until then the log retains all intents.
         self.held.store(false, Ordering::Release);
     }
 
-    /// Makes the records of everything applied so far durable, before the log lets go of their intents. False if some are
-    /// not in the file yet.
+    /// Syncs the records of all applied commands, before the log purges their intents. Returns `false` if some are
+    /// still pending.
     ///
     /// # Errors
     /// [`JournalError::Fatal`].
@@ -101,32 +103,32 @@ impl Outcomes {
         self.journal.sync().map(|()| true)
     }
 
-    /// The journal that they go to.
+    /// Returns the audit journal.
     pub fn journal(&self) -> &Arc<Journal> {
         &self.journal
     }
 
-    /// Records the commands of one log entry, as far as the file does not have them from before a start.
+    /// Records the commands of one log entry, skipping records that were written before a restart.
     pub fn record<'a>(&self, place: LogPlace, carried: impl Iterator<Item = &'a [u8]> + Clone) {
         let mut batch = self.lock();
         self.make_good(&mut batch, place, carried);
-        // What waits already is tried again by a job, all at once: not with each entry.
+        // A job retries the whole backlog, so it is not retried for each entry.
         if !self.held.load(Ordering::Acquire) && !self.is_late() {
             self.append(&mut batch);
         }
     }
 
-    /// As long as it is held, nothing that holds commands is applied.
+    /// Blocks the application of commands until the guard is dropped.
     pub(crate) fn hold(&self) -> MutexGuard<'_, Batch> {
         self.lock()
     }
 
-    /// Whether there is room for the records of one more entry: those that wait have to get into the file at some time.
+    /// Returns whether the backlog has room for the records of one more entry.
     pub fn has_room(&self) -> bool {
         !self.is_late() || self.lock().size() <= WAITING_BYTES_MAX || self.flush()
     }
 
-    /// Tries again to write what waits. Whether everything so far is in the file; while it is not, the node takes no new writes.
+    /// Retries the backlog and returns whether it is now empty. Until it is, the node accepts no new writes.
     pub fn flush(&self) -> bool {
         if !self.is_late() {
             return true;
@@ -138,7 +140,7 @@ impl Outcomes {
         self.batch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether some were not in the file when it was last tried.
+    /// Returns whether the last append failed and left records pending.
     pub fn is_late(&self) -> bool {
         self.late.load(Ordering::Acquire)
     }
@@ -147,12 +149,12 @@ impl Outcomes {
         let appended = self.journal.append_lazy(batch);
         let was_late = self.late.swap(appended.is_err(), Ordering::AcqRel);
         match &appended {
-            Err(JournalError::Fatal(error)) => self.failure.stop(&format!("the audit journal takes nothing: {error}")),
+            Err(JournalError::Fatal(error)) => self.failure.stop(&format!("the audit journal failed: {error}")),
             Err(error) if !was_late => tracing::warn!(
                 error = %error,
-                "records of writes wait for the audit file: this node takes no writes meanwhile, and follows others only a little way"
+                "audit records of writes are pending: until they are written, this node accepts no writes and applies only a limited number of entries"
             ),
-            Ok(()) if was_late => tracing::info!("the records of writes that waited are in the audit file"),
+            Ok(()) if was_late => tracing::info!("the pending audit records of writes were written"),
             Ok(()) | Err(_) => {}
         }
         appended.is_ok()
@@ -161,6 +163,6 @@ impl Outcomes {
 
 impl std::fmt::Debug for Outcomes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outcomes").field("late", &self.late).finish_non_exhaustive()
+        f.debug_struct("WriteRecorder").field("backlog", &self.late).finish_non_exhaustive()
     }
 }

@@ -30,85 +30,85 @@ use crate::formats;
 use crate::request::Progress;
 use crate::request::question::{Question, Wanted};
 
-/// What is known of a request for its record. Filled in step by step; holds references and constants, never a path.
+/// The audit fields of a request, filled in as it is handled. Holds keyed references and constants, never a path.
 #[derive(Debug, Clone)]
 pub struct Facts {
     /// The request's id.
     pub request: Id,
-    /// When it came in.
+    /// When the request arrived.
     pub at: Timestamp,
     /// Whether the request has changed anything yet.
     pub progress: Progress,
-    /// Where it came from.
+    /// The client's address.
     pub source: Option<IpAddr>,
-    /// What happens if all goes well.
+    /// The event to record on success.
     pub kind: EventKind,
-    /// What was asked: `read`, `write` …
+    /// The requested action: `read`, `write` …
     pub action: Option<&'static str>,
     /// `vault`, `native` or `system`.
     pub channel: &'static str,
-    /// The engine that answers.
+    /// The engine that handles the request.
     pub engine: Option<&'static str>,
-    /// Who keeps the secret.
+    /// The provider that stores the secret.
     pub provider: &'static str,
-    /// The token that called, or that a log-in gave.
+    /// The calling token, or the token that a login issued.
     pub token: Option<Arc<SessionName>>,
-    /// The log-in, if this is one: its kind is [`EventKind::AuthSuccess`], and the record of a refusal says `AUTH_FAILURE`.
+    /// Set for a login. Its kind is [`EventKind::AuthSuccess`]; a failure is recorded as `AUTH_FAILURE`.
     pub login: Option<Login>,
-    /// The other member, where it is one that asks or gives: its id.
+    /// The id of the other cluster member, in a request between nodes.
     pub member: Option<Id>,
     /// Keyed reference of the resource.
     pub resource_ref: Option<String>,
     /// Keyed reference of the key and version of the resource.
     pub pointer_ref: Option<String>,
-    /// What few records say.
+    /// Rarely used fields.
     pub details: Option<Box<Details<'static>>>,
     /// Kind of the object that an administrative change touches.
     pub object: Option<&'static str>,
-    /// Hashes of its text, where that is no secret.
+    /// Hashes of the object's text, unless that is secret.
     pub changed: Option<Box<Hashes>>,
     /// The version concerned.
     pub version: Option<u64>,
     /// The alias concerned.
     pub alias: Option<String>,
-    /// The status that the version has, or is to get.
+    /// The current or requested status of the version.
     pub version_status: Option<&'static str>,
-    /// What a policy refused, where that is how it ends.
+    /// The denial, if a policy denied the request.
     pub refused: Option<Arc<Refused>>,
-    /// The question that was refused, if it differs from that of the request's own path.
+    /// The denied access, if it differs from that of the request's own path.
     pub refused_question: Option<Arc<Question<'static>>>,
-    /// What else the command does that this is the record of.
+    /// Further records of the same command.
     pub others: Others,
 }
 
-/// A log-in, as its record tells it.
+/// The audit fields of a login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
     /// `userpass`, `approle` …
     pub method: &'static str,
-    /// Who logs in, as far as that is known.
+    /// The principal, if known.
     pub principal: Option<Principal>,
 }
 
-/// Who logs in. Names do not stand here in clear.
+/// The principal of a login. Contains no cleartext names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Principal {
     /// An entity.
     Entity(Id),
-    /// A user or role that has no entity, or did not prove to be it: its reference by the mount of its method and its name,
-    /// see [`LOGINS`](crate::audit::references::LOGINS).
+    /// A user or role that has no entity or failed to authenticate, as a keyed reference of its auth mount and name.
+    /// See [`LOGINS`](crate::audit::references::LOGINS).
     Alias(String),
 }
 
-/// The format of the data from which on a command carries several records.
+/// The first data format in which a command can carry several records.
 const RECORDS_FORMAT: u32 = 2;
 
-/// Further records of a command. Only [`Facts::also`] adds one.
+/// Further records of a command, added only by [`AuditContext::add_record`].
 #[derive(Debug, Clone, Default)]
 pub struct Others(Vec<Facts>);
 
 impl Facts {
-    /// What is known of any request.
+    /// Creates the context of a request.
     pub fn new(request: Id, at: Timestamp, source: Option<IpAddr>, channel: &'static str) -> Self {
         Self {
             request,
@@ -137,31 +137,31 @@ impl Facts {
         }
     }
 
-    /// What is known of something that the server does by itself.
+    /// Creates the context of an operation that the server starts itself.
     pub fn of_server(barrier: &Barrier) -> Self {
         Self::new(Id::random(barrier.entropy()), barrier.now(), None, "system")
     }
 
-    /// Says what is asked, and of which engine.
+    /// Sets the event kind, action and engine.
     pub fn set(&mut self, kind: EventKind, action: &'static str, engine: &'static str) {
         self.kind = kind;
         self.action = Some(action).filter(|name| !name.is_empty());
         self.engine = Some(engine).filter(|name| !name.is_empty());
     }
 
-    /// Says of which secret this is.
+    /// Sets the references of the secret.
     pub fn tell_secret(&mut self, references: References) {
         (self.resource_ref, self.pointer_ref) = (Some(references.resource), Some(references.pointer));
     }
 
-    /// Says how long who keeps the secret took since `began`.
+    /// Adds the time since `began` to the provider latency.
     pub fn tell_latency(&mut self, began: Instant) {
         let took = u64::try_from(began.elapsed().as_micros()).ok();
         let details = self.details.get_or_insert_default();
         details.provider_us = Some(details.provider_us.unwrap_or(0).saturating_add(took.unwrap_or(u64::MAX)));
     }
 
-    /// Says which value of a secret is read, and what for.
+    /// Sets the value being read and the purpose.
     pub fn tell_wanted(&mut self, keys: &Keys, wanted: &Wanted<'_>) {
         self.pointer_ref = Some(keys.references.pointer_ref(&wanted.uri));
         if let Some(purpose) = wanted.purpose {
@@ -174,7 +174,7 @@ impl Facts {
         self.details.get_or_insert_default().purpose_of_use = Some(Cow::Owned(purpose.to_owned()));
     }
 
-    /// Says what rules decided.
+    /// Sets the decision of the rules.
     pub fn tell_decision(&mut self, decision: &Decision, version: u64, id: String) {
         let details = self.details.get_or_insert_default();
         details.decision_id = Some(Cow::Owned(id));
@@ -182,13 +182,13 @@ impl Facts {
         details.determining = decision.determining.iter().map(|id| Cow::Owned(id.to_string())).collect();
     }
 
-    /// Says of the thing what `other` says.
+    /// Copies the action, references and details from `other`.
     pub fn tell_as(&mut self, other: Self) {
         let Self { action, resource_ref, pointer_ref, details, .. } = other;
         (self.action, self.resource_ref, self.pointer_ref, self.details) = (action, resource_ref, pointer_ref, details);
     }
 
-    /// Says of which grant this is.
+    /// Sets the fields of a grant.
     pub fn tell_grant(&mut self, grant: &Grant) {
         self.action = Action::named(&grant.action).map(Action::name);
         let details = self.details.get_or_insert_default();
@@ -205,7 +205,7 @@ impl Facts {
         });
     }
 
-    /// The event of this request.
+    /// Builds the audit event.
     pub fn event<'a>(
         &'a self,
         request_text: &'a str,
@@ -268,20 +268,19 @@ impl Facts {
         event
     }
 
-    /// Adds a record to the command that is being decided: for one that does several things, each of which has a record of
-    /// its own. [`Worker::write`](crate::runtime::worker::Worker::write) begins without any each time it decides.
+    /// Adds a record to the current command, for commands that do several separately audited things.
+    /// [`Worker::write`](crate::runtime::worker::Worker::write) clears these before each attempt.
     ///
     /// # Errors
     /// A member runs a release that reads a single record from a command: see [`formats::demand`].
     pub fn also(&mut self, draft: &mut Draft<'_>, facts: Self) -> Result<(), Refusal> {
         formats::demand(draft, RECORDS_FORMAT)?;
-        // Who makes it from this request's own record has copied the others, too.
+        // A context cloned from this one has a copy of its extra records.
         self.others.0.push(Self { others: Others::default(), ..facts });
         Ok(())
     }
 
-    /// The records of a change, as they travel in the command that makes it: they enter the audit stream when the command
-    /// is applied.
+    /// Encodes the records that a command carries. They are appended to the audit when the command is applied.
     pub fn intent(&self, entropy: &dyn Entropy, now: Timestamp) -> Vec<u8> {
         let text = self.request.to_uuid();
         let mut carried = keyward_audit::intent(&self.event(&text, entropy, now, EventOutcome::Success, None));
@@ -303,7 +302,7 @@ pub struct Hashes {
     pub after: Option<[u8; 32]>,
 }
 
-/// Who keeps secrets that stand here.
+/// The provider name of secrets that this server stores.
 pub const HERE: &str = "keyward";
 
 #[cfg(test)]

@@ -15,16 +15,16 @@ use sha2::Digest as _;
 
 use crate::error::Refusal;
 use crate::error::failure::Failure;
-/// Proof that the audit record of what is about to be released is durable.
+/// Proof that the audit record of a response is durable.
 ///
-/// A [`Recorder`] makes one, a committed command, and for the one listed exception [`Receipt::of_open_status`]; so nothing
-/// else that demands a receipt can be had without a record.
+/// Created only by a [`Recorder`], from a committed command, or by [`Receipt::for_public_status`]. Anything else that
+/// requires a receipt therefore has a record.
 #[derive(Debug)]
 pub struct Receipt(());
 
 impl Receipt {
-    /// The listed exception: status that says nothing of any secret, needs no token, and is asked every second by load
-    /// balancers (`sys/health`, `sys/seal-status`, `sys/leader`, reading `sys/init` and `sys/generate-root`).
+    /// The only exception: unauthenticated status that reveals no secret and that load balancers poll every second
+    /// (`sys/health`, `sys/seal-status`, `sys/leader`, reading `sys/init` and `sys/generate-root`).
     pub(crate) fn of_open_status() -> Self {
         Self(())
     }
@@ -35,7 +35,7 @@ impl Receipt {
     }
 }
 
-/// Records that share one flush, give or take those of one turn; more would only make the first of them wait.
+/// Approximate limit of records that share one flush. More would only delay the first of them.
 const SHARED_MAX: usize = 32;
 
 /// Appends the records of one worker: all of one event-loop turn with one write and one flush.
@@ -57,7 +57,7 @@ struct Flight {
 }
 
 impl Recorder {
-    /// A recorder for the current thread.
+    /// Creates a recorder for the current thread.
     pub fn new(journal: Arc<Journal>, failure: Arc<Failure>) -> Rc<Self> {
         let journal_batch = journal.batch();
         Rc::new(Self {
@@ -94,7 +94,7 @@ impl Recorder {
 
     async fn flush(&self) {
         let mut seen = 0;
-        // As long as each look at the event loop brings more, those share the flush.
+        // Keep yielding while each event-loop turn adds records, so that they share the flush.
         while (seen + 1..SHARED_MAX).contains(&self.batch.borrow().len()) {
             seen = self.batch.borrow().len();
             tokio::task::yield_now().await;
@@ -118,8 +118,8 @@ impl Recorder {
         }
     }
 
-    /// A record that is alone is flushed here, since handing it over takes as long as the flush. Where there are several,
-    /// this thread has more to do than to wait for the disk.
+    /// A single record is flushed inline, since handing it off takes as long as the flush. Several are handed off,
+    /// because this thread is then busy with other requests.
     async fn append(&self) -> Result<(), JournalError> {
         let flushed = {
             let mut batch = self.batch.borrow_mut();

@@ -1,23 +1,23 @@
-//! How the audit names a secret or a policy: by a keyed reference, made of its canonical URI.
+//! Keyed references, derived from canonical URIs, that identify secrets and policies in the audit.
 
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, escape, is_alias, unescape};
 use keyward_state::keys::Keys;
 use keyward_wire::fields::Params;
 
-/// How the URIs of secrets begin that this server made; others have the scheme of their mount.
+/// The URI prefix of secrets created by this server. Others use the scheme of their mount.
 pub const SECRETS: &str = "keyward+kv2://";
-/// How those of policies begin.
+/// The URI prefix of policies.
 pub const POLICIES: &str = "keyward+policy://";
-/// How those of users and roles begin, which are at the mount of their log-in method: `keyward+login://userpass/alice`.
+/// The URI prefix of users and roles, followed by their auth mount: `keyward+login://userpass/alice`.
 pub const LOGINS: &str = "keyward+login://";
 
-/// The reference of what is at `path` of a mount, which is given with its slash. A folder's path ends with one, too.
+/// Returns the reference of `path` below `mount`. The mount, and the path of a folder, end with a slash.
 pub fn reference(keys: &Keys, scheme: &str, mount: &str, path: &str) -> String {
     keys.references.resource_ref(&uri(scheme, mount, path))
 }
 
-/// How records name what a canonical URI names: the secret, and within it the key and version.
+/// The audit references of a canonical URI: one for the secret, one that includes the key and version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct References {
     /// Of the secret: `rr1.…`.
@@ -32,7 +32,7 @@ pub fn of_uri(keys: &Keys, uri: &str) -> References {
     References { resource: keys.references.resource_ref(base), pointer: keys.references.pointer_ref(uri) }
 }
 
-/// The URI that references are made of. Names that no secret URI covers are escaped in the same way.
+/// Builds the URI that references are derived from. Names that are not valid in a secret URI are escaped the same way.
 pub fn uri(scheme: &str, mount: &str, path: &str) -> String {
     let mut uri = String::with_capacity(scheme.len() + mount.len() + path.len());
     uri.push_str(scheme);
@@ -41,18 +41,17 @@ pub fn uri(scheme: &str, mount: &str, path: &str) -> String {
     uri
 }
 
-/// What records call a thing: the text of today's references, then that of earlier releases, if it differs.
+/// The URI of a resource in its current spelling, and in that of earlier releases if it differs.
 pub type Forms = (String, Option<String>);
 
-/// Both texts for what is at `path` of a mount. Earlier releases did not escape the path.
+/// Returns both spellings for `path` below `mount`. Earlier releases did not escape the path.
 pub fn forms(scheme: &str, mount: &str, path: &str) -> Forms {
     let (now, before) = (uri(scheme, mount, path), [scheme, mount, path].concat());
     let differs = before != now;
     (now, differs.then_some(before))
 }
 
-/// Both texts for what somebody names: a URI, also with a key or version and also one that is not escaped, or a secret by its
-/// mount and path.
+/// Returns both spellings for user input: a URI (escaped or not, with or without key or version), or a mount and path.
 pub fn forms_of(name: &str) -> Forms {
     let Some(scheme) = name.find("://").map(|at| at + 3) else {
         return forms(SECRETS, "", name.trim_start_matches('/'));
@@ -67,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_have_the_texts_of_all_releases() {
+    fn names_yield_current_and_legacy_uris() {
         for (name, now, before) in [
             ("secret/app", "keyward+kv2://secret/app", None),
             ("/secret/app/", "keyward+kv2://secret/app/", None),

@@ -1,9 +1,8 @@
-//! The plain stream: every record of this node's audit once more, one a line, in a file that only grows or on standard output,
-//! for whatever ships logs. The audit files themselves are filled with zeros ahead of the records, and their size says nothing.
+//! The plain audit stream: a copy of this node's audit records for log shippers, one per line, appended to a file or
+//! standard output. The audit files themselves are preallocated with zeros, so their size is meaningless.
 //!
-//! A thread of its own reads the audit files behind those who write them, so that no request waits for it. What is not on
-//! the disk there is not in the stream either. Where the stream stands is kept beside the audit files; a file says it
-//! itself, to the byte.
+//! A dedicated thread tails the audit files, so no request waits for it. Only durable records are streamed. The
+//! stream's position is saved next to the audit files; a target file also gives it, to the byte.
 
 mod target;
 
@@ -23,17 +22,17 @@ use keyward_node::files::write_private;
 pub use target::STDOUT;
 use target::Target;
 
-/// How often the stream looks for new records.
+/// Interval between polls for new records.
 const EVERY: Duration = Duration::from_millis(200);
-/// How often it is kept where the stream stands: after a crash, standard output gets again what it got since.
+/// Interval between saves of the position. After a crash, standard output repeats the records since the last save.
 const KEEP_EVERY: Duration = Duration::from_secs(5);
-/// How often the log says that the stream cannot be written.
+/// Interval between log messages while the stream cannot be written.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
-/// How long a stop waits for the stream to have everything.
+/// How long shutdown waits for the stream to catch up.
 const FINISH_MAX: Duration = Duration::from_secs(5);
-/// What is written at a time, in bytes, give or take a record.
+/// Approximate bytes per write.
 const PIECE_BYTES: usize = 256 << 10;
-/// Beside the audit files: where the stream stands.
+/// The file, next to the audit files, that holds the stream's position.
 const PLACE: &str = "stream.place";
 
 /// The plain stream of a node.
@@ -44,7 +43,7 @@ pub struct AuditStream {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the thread and the others know.
+/// State shared with the writer thread.
 #[derive(Debug, Default)]
 struct Shared {
     /// `seq` of the last record of the journal's stream that was written.
@@ -61,7 +60,7 @@ enum Phase {
     Ended,
 }
 
-/// A record's place: the last one that the stream has. Streams of one node sort as its incarnations do.
+/// The position of the last streamed record. The streams of one node sort in the order of its incarnations.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 struct Place {
     stream: String,
@@ -69,11 +68,11 @@ struct Place {
 }
 
 impl AuditStream {
-    /// Starts the stream that the configuration names, if it names one. It goes on where it ended; the first time, with what
-    /// is recorded from now on.
+    /// Starts the stream, if one is configured. It resumes at its last position; the first time, it starts with new
+    /// records.
     ///
     /// # Errors
-    /// There is no thread to be had. A file that cannot be written is none: the log says so, and it is tried again.
+    /// The thread cannot be spawned. An unwritable file is not an error: it is logged and retried.
     pub fn start(config: &Config, journal: &Arc<Journal>) -> io::Result<Option<Self>> {
         let Some(path) = &config.audit.stream else { return Ok(None) };
         let shared = Arc::new(Shared::default());
@@ -83,12 +82,12 @@ impl AuditStream {
         Ok(Some(Self { shared, journal: Arc::clone(journal), thread: Mutex::new(Some(thread)) }))
     }
 
-    /// How many records the stream does not have yet.
+    /// Returns the number of records not yet streamed.
     pub fn behind(&self) -> u64 {
         self.journal.head().0.saturating_sub(self.shared.written.load(Ordering::Relaxed))
     }
 
-    /// Ends the stream when it has every record, or has not got there in [`FINISH_MAX`]: the next start goes on.
+    /// Stops the stream once it has caught up, or after [`FINISH_MAX`]. The next start streams the rest.
     pub fn finish(&self) {
         self.shared.set(Phase::Finishing);
         let phase = self.shared.lock();
@@ -97,7 +96,7 @@ impl AuditStream {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         match thread {
             Some(thread) if ended => drop(thread.join()),
-            // It hangs in a write: whoever should read does not.
+            // The thread is blocked in a write because the consumer is not reading.
             _ => tracing::warn!(behind = self.behind(), "the audit stream lacks records: the next start adds them"),
         }
     }
@@ -121,19 +120,19 @@ impl Shared {
     }
 }
 
-/// What the thread works with.
+/// The state of the writer thread.
 struct Writer {
     folder: PathBuf,
     journal: Arc<Journal>,
     shared: Arc<Shared>,
     target: Target,
-    /// Made when it is known where the stream stands.
+    /// Created once the position is known.
     follower: Option<Follower>,
     kept: Option<Place>,
     kept_at: Instant,
-    /// The last try to keep it went well.
+    /// Whether the last save succeeded.
     keeps: bool,
-    /// When the log last said that nothing can be written.
+    /// When a write error was last logged.
     complained: Option<Instant>,
     /// The last record before this start.
     first_head: u64,
@@ -161,7 +160,7 @@ impl Writer {
 
     fn run(&mut self) {
         loop {
-            // Looked at before the records: what was there when the stop began is written.
+            // Read the phase first, so that all records from before the shutdown are written.
             let phase = *self.shared.lock();
             let done = self.turn();
             self.tell(&done);
@@ -178,7 +177,7 @@ impl Writer {
         }
     }
 
-    /// Writes every record that is there now.
+    /// Writes all available records.
     fn turn(&mut self) -> io::Result<()> {
         self.target.open()?;
         if self.follower.is_none() {
@@ -195,7 +194,7 @@ impl Writer {
             self.shared.written.store(follower.last(), Ordering::Relaxed);
             return Ok(());
         }
-        // A power cut must not take from the audit what the stream told already.
+        // Sync first, so that a power failure cannot lose records that were already streamed.
         self.journal.sync().map_err(io::Error::other)?;
         loop {
             let until = if is_current(follower) { head } else { u64::MAX };
@@ -224,13 +223,13 @@ impl Writer {
                 return Ok(());
             }
             if nothing {
-                // The node's stream before this incarnation has come to its end.
+                // The stream of the previous incarnation is finished.
                 *follower = Follower::after(&self.folder, self.journal.stream(), 0);
             }
         }
     }
 
-    /// Finds where the stream stands: by the file itself, or where that says nothing, by what was kept.
+    /// Finds the position to resume at, from the target file or the saved position.
     fn resume(&mut self) -> io::Result<Follower> {
         let kept: Option<Place> =
             std::fs::read(self.folder.join(PLACE)).ok().and_then(|text| serde_json::from_slice(&text).ok());
@@ -241,14 +240,14 @@ impl Writer {
             tracing::warn!(
                 stream = place.seq,
                 audit = self.first_head,
-                "the audit stream has records that the audit does not: is the data folder an older copy?"
+                "the audit stream has records that the audit does not: is the data directory an older copy?"
             );
             place.seq = self.first_head;
         }
         Ok(Follower::after(&self.folder, &place.stream, place.seq))
     }
 
-    /// Keeps where the stream stands, once what it has is on the disk.
+    /// Syncs the target, then saves the position.
     fn keep(&mut self) {
         self.kept_at = Instant::now();
         let Some(follower) = self.follower.as_ref().filter(|_| self.target.waiting() == 0) else { return };
@@ -264,7 +263,7 @@ impl Writer {
             Ok(()) => (self.kept, self.keeps) = (Some(place), true),
             Err(error) => {
                 if std::mem::take(&mut self.keeps) {
-                    tracing::warn!(error = %error, "it cannot be kept where the audit stream stands: a crash may repeat records");
+                    tracing::warn!(error = %error, "cannot save the position of the audit stream: a crash may repeat records");
                 }
             }
         }
@@ -287,7 +286,7 @@ impl Writer {
     }
 }
 
-/// The node that a stream is of.
+/// Returns the node part of a stream name.
 fn node_of(stream: &str) -> &str {
     stream.rsplit_once('-').map_or(stream, |(node, _)| node)
 }

@@ -1,19 +1,19 @@
 //! How audit records identify a token.
 
 use sha2::{Digest as _, Sha256};
-/// How records name a token: by the first half of the SHA-256 of its accessor, or of a batch token, which has none, of its text.
-/// Neither is found out from that: both are random.
+/// A token's identifier in audit records: the first half of the SHA-256 of its accessor or, for a batch token, of its
+/// text. Both are random, so neither can be recovered.
 #[derive(Clone, Debug)]
 pub struct SessionName {
     /// The first half of the SHA-256 of the accessor.
     pub hash: [u8; 16],
     /// The same in hex.
     pub hex: String,
-    /// The id of the entity that it stands for.
+    /// The id of the token's entity.
     pub entity: Option<String>,
     /// Thumbprint of the key that the sender of this request proved to hold.
     pub jkt: Option<String>,
-    /// Thumbprint of the client certificate that this request came with.
+    /// Thumbprint of this request's client certificate.
     pub x5t: Option<String>,
 }
 
@@ -26,7 +26,7 @@ impl SessionName {
         Self { hash, hex: hex::encode(hash), entity: None, jkt: None, x5t: None }
     }
 
-    /// Whom records name as the one who asks, and of which kind that is: the entity, or the token if it stands for none.
+    /// Returns the kind and id of the audit subject: the entity, or the token if it has none.
     pub fn subject(&self) -> (&'static str, &str) {
         self.entity.as_deref().map_or(("token", &self.hex), |entity| ("entity", entity))
     }

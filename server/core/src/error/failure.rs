@@ -1,7 +1,7 @@
 //! Fatal errors, which stop the node.
 
 use tokio::sync::watch;
-/// That the node cannot go on: what it promised to keep would be at risk. Whoever waits for it stops the process.
+/// Signals that the node must stop because acknowledged data is at risk. The watcher stops the process.
 #[derive(Debug)]
 pub struct Failure(watch::Sender<bool>);
 
@@ -12,7 +12,7 @@ impl Default for Failure {
 }
 
 impl Failure {
-    /// The node must stop, for this reason.
+    /// Logs the reason and signals the node to stop.
     pub fn stop(&self, why: &str) {
         tracing::error!(error = %why, "the node stops: it cannot go on without risking what it acknowledged");
         self.0.send_replace(true);
@@ -23,7 +23,7 @@ impl Failure {
         self.0.subscribe()
     }
 
-    /// Whether it did.
+    /// Returns whether a fatal error occurred.
     pub fn happened(&self) -> bool {
         *self.0.borrow()
     }

@@ -1,9 +1,9 @@
-//! The typed problems: code, status, title, and whether a retry is worth it. A closed list.
+//! The fixed list of typed problems, each with a code, status, title and retry flag.
 
 use keyward_model::UriError;
 use keyward_providers::Fault;
 
-/// A problem by its code.
+/// A typed problem (RFC 9457).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Problem {
     /// Stable code.
@@ -27,7 +27,7 @@ macro_rules! problems {
 }
 
 problems! {
-    /// The problems that this server can answer. The reference page has them all.
+    /// The problems that this server returns. All are on the reference page.
     ANSWERED:
     MALFORMED_JSON, "MALFORMED_JSON", 400, false, "The body is not valid JSON";
     DUPLICATE_JSON_KEY, "DUPLICATE_JSON_KEY", 400, false, "A member name stands twice in one object";
@@ -112,7 +112,7 @@ problems! {
 }
 
 problems! {
-    /// Problems whose codes are fixed and that nothing answers yet. One that is answered moves up, and to the page.
+    /// Problems with reserved codes that are not returned yet. Once one is, it moves to the list above and to the page.
     RESERVED:
     INVALID_ARN, "INVALID_ARN", 400, false, "The resource name stands for no secret URI";
     TENANT_UNRESOLVED, "TENANT_UNRESOLVED", 403, false, "There is no tenant whose mounts are known";
@@ -162,7 +162,7 @@ problems! {
 }
 
 impl Problem {
-    /// Whether it says that a caller may not do something, rather than that it cannot be done.
+    /// Returns whether this is a denial rather than a failure.
     pub fn is_denial(self) -> bool {
         matches!(self.status, 401 | 403)
     }
@@ -175,7 +175,7 @@ impl From<UriError> for Problem {
     }
 }
 
-/// As the native face tells it.
+/// Maps a provider fault to the problem of the native API.
 impl From<&Fault> for Problem {
     fn from(fault: &Fault) -> Self {
         match fault {
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_problem_is_on_its_page() {
+    fn every_problem_is_documented() {
         let page = include_str!("../../../../docs/reference/errors.md");
         for Problem { code, status, title, retryable } in Problem::ANSWERED {
             let again = if *retryable { "yes" } else { "no" };
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn each_code_stands_for_one_problem() {
+    fn problem_codes_are_unique() {
         let all = || Problem::ANSWERED.iter().chain(Problem::RESERVED);
         let codes: BTreeSet<_> = all().map(|problem| problem.code).collect();
         assert_eq!(codes.len(), all().count());

@@ -4,25 +4,25 @@ use keyward_model::{Id, Timestamp};
 use keyward_wire::answer::{Answer, Envelope, Form};
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
-/// Bytes of an answer that is kept; a longer one is not.
+/// Size limit of a stored response. Longer ones are not stored.
 const ANSWER_BYTES_MAX: usize = 4096;
 
-/// What is remembered of a write that was done.
+/// The idempotency record of a completed write.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Done {
-    /// SHA-256 of what was asked.
+    /// SHA-256 of the request.
     pub(crate) digest: [u8; 32],
-    /// The id under which it was recorded.
+    /// The request id in its audit record.
     pub(crate) request: [u8; 16],
     /// When it was decided.
     pub(crate) at: Timestamp,
-    /// The version that it made or was about.
+    /// The version that it created or affected.
     pub version: Option<u64>,
     /// The response, if it holds no secret.
     pub(crate) answer: Option<Kept>,
 }
 
-/// An answer without a secret in it.
+/// A stored response. Never contains a secret.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Kept {
     status: u16,
@@ -37,12 +37,12 @@ enum KeptForm {
 }
 
 impl Done {
-    /// The answer that it got, if it was kept.
+    /// Returns the original response, if it was stored.
     pub fn answer(&self) -> Option<Answer> {
         self.answer.clone().map(Kept::restored)
     }
 
-    /// What a caller is told who asks for it again.
+    /// Returns the error message for a repeated request.
     pub fn told(&self) -> String {
         let version = self.version.map(|number| format!(", version {number}")).unwrap_or_default();
         let (at, request) = (self.at.rfc3339(), Id(self.request).to_uuid());
@@ -53,7 +53,7 @@ impl Done {
 }
 
 impl Kept {
-    /// Of `answer`; `None` if it holds a secret or is long.
+    /// Converts `response`; `None` if it contains a secret or is too long.
     pub fn of(answer: &Answer) -> Option<Self> {
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
         let form = match &answer.form {
@@ -103,16 +103,16 @@ impl Kept {
     }
 }
 
-/// Without its text.
+/// Omits the body.
 impl std::fmt::Debug for Kept {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Kept").field("status", &self.status).finish_non_exhaustive()
+        f.debug_struct("StoredResponse").field("status", &self.status).finish_non_exhaustive()
     }
 }
 
-/// Without the answer.
+/// Omits the response.
 impl std::fmt::Debug for Done {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Done").field("at", &self.at).field("version", &self.version).finish_non_exhaustive()
+        f.debug_struct("CompletedWrite").field("at", &self.at).field("version", &self.version).finish_non_exhaustive()
     }
 }

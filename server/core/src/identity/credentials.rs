@@ -1,8 +1,8 @@
-//! What log-in methods know callers by: rows that hang on each other and end together.
+//! Credentials of auth methods, stored as trees of rows that expire together.
 //!
-//! A row of [`Table::Credentials`] belongs to the row whose key is its group: a secret id to its role, a role to its mount.
-//! When a row falls due, all that belongs to it goes with it. Whatever its size, a family ends with one row; the rest is
-//! removed by the leader in commands of bounded size.
+//! A row of [`Table::Credentials`] is owned by the row whose key is its group: a secret id by its role, a role by its
+//! mount. When a row is due, so is everything it owns. One write therefore expires a tree of any size; the leader
+//! removes the rows in commands of bounded size.
 
 use std::cell::RefCell;
 
@@ -18,8 +18,8 @@ use crate::runtime::worker::Worker;
 /// Rows that one command removes at most.
 pub const REAP_ROWS_MAX: usize = 256;
 
-/// Ends all that belongs to `owner`, whether it has a row or not. Nothing may lead to these rows any more: they are removed
-/// later.
+/// Expires everything owned by `owner`, whether or not it has a row. The rows are removed later, so they must already
+/// be unreachable.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -27,8 +27,8 @@ pub fn end(draft: &mut Draft<'_>, owner: Id) -> Result<(), Refusal> {
     Ok(draft.put(Table::Credentials, &owner.0, Columns { due: Some(0), ..Columns::default() }, b"")?)
 }
 
-/// Removes rows that are due, with all that belongs to them, in one command of at most `limit` rows, and says how many it
-/// removed: 0 when nothing is due, or while sealed.
+/// Removes up to `limit` rows that are due or owned by one that is, in one command. Returns the count: 0 if nothing is
+/// due or the node is sealed.
 ///
 /// # Errors
 /// No audit record can be written, a row cannot be read, or nothing can be written.
@@ -48,7 +48,7 @@ pub async fn reap(worker: &Worker, limit: usize) -> Result<usize, Refusal> {
         .write(&RefCell::new(facts), |draft| {
             let mut left = limit;
             for row in &due {
-                // It may have been written anew, or removed with its owner, since it was found.
+                // It may have been rewritten, or removed with its owner, since it was found.
                 let now = draft.now().0;
                 let is_due =
                     draft.get(Table::Credentials, &row.key)?.is_some_and(|row| row.due.is_some_and(|due| due <= now));
@@ -62,8 +62,8 @@ pub async fn reap(worker: &Worker, limit: usize) -> Result<usize, Refusal> {
     Ok(removed)
 }
 
-/// Removes a row and all that belongs to it, the innermost first, until `left` rows are removed or the command is full. Takes
-/// from `left` what it removes, and says whether the row itself is gone.
+/// Removes a row and its descendants, leaves first, until `left` is used up or the command is full. Decrements `left`
+/// per row, and returns whether the row itself was removed.
 fn remove_family(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Result<bool, Refusal> {
     let mut family = vec![key.to_vec()];
     while let Some(key) = family.last() {

@@ -1,7 +1,7 @@
-//! Who sends a request, as far as they proved it: by a DPoP proof (RFC 9449) or a client certificate (RFC 8705).
+//! Proof of possession, by DPoP (RFC 9449) or a client certificate (RFC 8705).
 //!
-//! A proof has a nonce that the process gave which takes it ([`proofs`]), so that one proof is taken once. Requests with a
-//! proof go to the leader: a client need not care which node gave it the nonce.
+//! A proof is accepted only by the process that issued its nonce ([`proofs`]), and only once. Requests with a proof are
+//! forwarded to the leader, so a client need not know which node issued the nonce.
 
 pub mod address;
 
@@ -27,17 +27,17 @@ use crate::request::evidence::{Evidence, PROOF, Sender, authorizations};
 use crate::request::{Request, proven_token};
 use crate::runtime::worker::Worker;
 
-/// The field of an answer with the nonce for the next proofs.
+/// The response header with the nonce for the next proofs.
 pub const NONCE: HeaderName = HeaderName::from_static("dpop-nonce");
 
 const TOKEN_BESIDE: &str = "with a DPoP proof, the token is sent once, as `Authorization: DPoP <token>`";
-const OTHER_ADDRESS: &str = "this server does not know that it goes by this host and port: they are missing in its \
+const OTHER_ADDRESS: &str = "this server does not recognise this host and port: they are missing in its \
                              certificate, and in enforcement.public_base_urls";
 
-/// What the sender of a request with a valid token proved. Nobody need prove anything; who tries and fails is refused.
+/// Verifies the sender of a request with a valid token. A proof is optional, but an invalid one is rejected.
 ///
 /// # Errors
-/// The proof is missing, is not for this request, needs another nonce, or was taken before.
+/// The proof is missing, is for another request, needs a new nonce, or was replayed.
 pub fn prove(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result<Sender, Refusal> {
     let x5t = request.certificate.as_ref().map(|certificate| certificate.thumbprint());
     let sender = match (&request.evidence, x5t) {
@@ -45,7 +45,7 @@ pub fn prove(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Resu
         (None, Some(x5t)) => Sender::Certificate(x5t.into()),
         (Some(evidence), _) => evidence.outcome.get_or_init(|| judge(worker, request, evidence, facts)).clone()?,
     };
-    // A name of its own for this request: the others of the token pay nothing.
+    // Copy the audit id for this request, so that the token's other requests are unaffected.
     if let Some(name) = &mut facts.borrow_mut().token {
         *name = Arc::new(SessionName {
             jkt: sender.jkt().map(str::to_owned),
@@ -92,7 +92,7 @@ fn judge(worker: &Worker, request: &Request, evidence: &Evidence, facts: &RefCel
     }
 }
 
-/// The token that a proof goes with. It is the only one, or it would not be clear what was proved.
+/// Returns the token that a proof applies to. It must be the only one, or the proof would be ambiguous.
 fn one_token(headers: &HeaderMap) -> Result<&str, Refusal> {
     let mut tokens = authorizations(headers);
     let is_beside = headers.get("x-vault-token").is_some_and(|token| !token.is_empty());
@@ -102,7 +102,7 @@ fn one_token(headers: &HeaderMap) -> Result<&str, Refusal> {
     }
 }
 
-/// The answer to a request, with a nonce where its sender needs one.
+/// Adds a nonce to the response if the sender needs one.
 pub fn with_nonce(request: &Request, mut answer: Answer) -> Answer {
     let nonce = request.evidence.as_ref().and_then(|evidence| evidence.next_nonce.get());
     if let Some(nonce) = nonce.and_then(|nonce| HeaderValue::from_str(nonce).ok()) {
@@ -111,7 +111,7 @@ pub fn with_nonce(request: &Request, mut answer: Answer) -> Answer {
     answer
 }
 
-/// Without the address, which may name a secret.
+/// Omits the address, which may name a secret.
 impl std::fmt::Debug for Evidence {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Evidence").field("method", &self.method).finish_non_exhaustive()
@@ -131,7 +131,7 @@ fn fields(fields: &[(&'static str, &str)]) -> HeaderMap {
 }
 
 #[test]
-fn a_proof_goes_with_one_token() {
+fn proof_requires_exactly_one_token() {
     for (sent, token) in [
         (&[("authorization", "DPoP a"), ("dpop", "p")][..], Some("a")),
         (&[("authorization", "DPoP a"), ("x-vault-token", "")], Some("a")),

@@ -1,9 +1,8 @@
-//! Who calls, whichever way they log in: entities, their aliases at the log-in methods, and groups that give policies to their
-//! members.
+//! The identity store: entities, their aliases at auth methods, and groups that give policies to their members.
 //!
-//! Reading order: [`records`] (what is kept), [`rules`] (what may be kept), [`rows`] (where it lies), [`above`] (groups of
-//! groups), [`change`] (several rows at once), [`merge`] (two entities that turn out to be one), [`identity`] (what a token
-//! has from whom it stands for), [`admit`] (whom a log-in stands for).
+//! [`records`] has the stored types, [`validation`] their limits and [`rows`] their layout. [`change`] and [`merge`]
+//! update them, [`ancestors`] walks nested groups, [`admit`] and [`asserted`] handle logins, and [`identity`] resolves
+//! what a token inherits.
 
 pub mod records;
 
@@ -23,5 +22,5 @@ pub mod admit;
 
 pub mod asserted;
 
-/// The format of the data from which on there are subjects, and a mount for them.
+/// The first data format with the identity store and its mount.
 pub const FORMAT: u32 = 2;

@@ -1,4 +1,4 @@
-//! Tokens: who is calling. Kept by the keyed hash of the token, never by the token.
+//! Tokens. They are stored under a keyed hash; the token itself is never stored.
 
 pub mod ttl;
 
@@ -40,7 +40,7 @@ use crate::tables::policies;
 /// Length of the random part of a token, an accessor and a lease id.
 pub const RANDOM_CHARS: usize = 24;
 
-/// What a token is.
+/// The type of a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenKind {
@@ -48,12 +48,12 @@ pub enum TokenKind {
     Service,
     /// A response-wrapping token: one use, one purpose.
     Wrapping,
-    /// Not stored: it carries what is known of it ([`batch`]).
+    /// Not stored: the token contains its own data ([`batch`]).
     Batch,
 }
 
 impl TokenKind {
-    /// As `token_type` and look-ups have it.
+    /// Returns the name used in `token_type` and lookups.
     pub fn name(self) -> &'static str {
         match self {
             Self::Service | Self::Wrapping => "service",
@@ -62,34 +62,34 @@ impl TokenKind {
     }
 }
 
-/// What is known of a token, as kept sealed in its row; of a batch token, in its text. The token itself is not in it.
+/// The properties of a token, encrypted in its row or, for a batch token, in its text. Excludes the token itself.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Token {
-    /// What it may be called by without being given away; empty for a batch token.
+    /// Identifies the token without revealing it; empty for a batch token.
     pub accessor: String,
     /// Kind.
     pub kind: TokenKind,
     /// Policies, sorted.
     pub policies: Vec<String>,
-    /// Path that made it.
+    /// The API path that created it.
     pub path: String,
-    /// Shown in logs and look-ups.
+    /// Shown in logs and lookups.
     pub display_name: String,
-    /// Free text for people.
+    /// Free-form metadata.
     pub meta: Option<BTreeMap<String, String>>,
     /// Whether it has no parent.
     pub orphan: bool,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// When its lease began; `None` for the root token of init, which has no lease.
     pub issued: Option<Timestamp>,
     /// Last renewal.
     pub renewed: Option<Timestamp>,
-    /// Seconds it was made for.
+    /// TTL at creation, in seconds.
     pub creation_ttl_s: i64,
-    /// Seconds it was last set to.
+    /// TTL as last set, in seconds.
     pub ttl_s: i64,
-    /// When it ends; `None` = never.
+    /// Expiry time; `None` = never.
     pub expires: Option<Timestamp>,
     /// Seconds from `issued` that it can never outlive; 0 = none.
     pub explicit_max_ttl_s: i64,
@@ -97,42 +97,42 @@ pub struct Token {
     pub period_s: i64,
     /// Uses left; 0 = unlimited.
     pub uses: i64,
-    /// Uses that it was made with; 0 also in rows from before this was kept.
+    /// Initial number of uses; also 0 in rows that predate this field.
     #[serde(default)]
     pub uses_made: i64,
-    /// Addresses and networks from which it works; none for any.
+    /// Addresses and networks from which it may be used; empty for any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bound_cidrs: Vec<String>,
-    /// The log-in that made it.
+    /// The login that created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<Origin>,
-    /// The token role that it was made through; renewals look at it again.
+    /// The token role that it was created with; checked again on renewal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// Whom it stands for.
+    /// The token's entity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entity: Option<Id>,
     /// Whether it can be renewed.
     pub renewable: bool,
-    /// Id of the entries that only this token sees.
+    /// Id of its cubbyhole.
     pub cubbyhole: Id,
-    /// The Vault that made it, if it came from a snapshot.
+    /// The source Vault cluster, if it was imported from a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub imported: Option<Id>,
 }
 
-/// A log-in that made a token.
+/// The login that created a token.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Origin {
     /// The mount of the method.
     pub mount: Id,
-    /// The name that stands for the caller within it.
+    /// The caller's alias name at that mount.
     pub alias: String,
 }
 
 impl Token {
-    /// A token made at `now` that lives for ever, has no parent and no bounds, and cannot be renewed; what is otherwise is
-    /// set on it. Accessor and cubbyhole are drawn.
+    /// Creates a non-expiring, non-renewable orphan token without limits, with a random accessor and cubbyhole. Callers
+    /// override fields as needed.
     pub fn new(kind: TokenKind, path: &str, policies: Vec<String>, now: Timestamp, entropy: &dyn Entropy) -> Self {
         Self {
             accessor: fresh_accessor(entropy),
@@ -162,8 +162,8 @@ impl Token {
         }
     }
 
-    /// When a token ended that was revoked and still has its row: before every moment, since the stamp of the revocation may
-    /// lie ahead of the clock that the token is judged by.
+    /// The expiry of a revoked token whose row still exists. It precedes all times, because the revocation's timestamp
+    /// may be ahead of the clock that checks the token.
     pub const REVOKED: Timestamp = Timestamp(0);
 
     /// Whether it carries the root policy.
@@ -171,7 +171,7 @@ impl Token {
         self.policies.iter().any(|policy| policy == "root")
     }
 
-    /// Whether it has ended.
+    /// Whether it has expired.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|end| end <= now)
     }
@@ -181,7 +181,7 @@ impl Token {
         self.expires == Some(Self::REVOKED) || self.uses < 0
     }
 
-    /// Whether it may be used from there.
+    /// Whether it may be used from `source`.
     pub fn admits(&self, source: IpAddr) -> bool {
         cidr::permits(&self.bound_cidrs, source)
     }
@@ -195,27 +195,27 @@ impl Token {
     }
 }
 
-/// A token in use: its facts, its key, and its compiled policies.
+/// A decrypted token with its row key and compiled policies.
 #[derive(Debug)]
 pub struct Session {
-    /// Row key: keyed hash of the token. A batch token has no row, and still its hash.
+    /// Row key: the keyed hash of the token. A batch token has the hash but no row.
     pub key: [u8; 32],
-    /// The facts.
+    /// The token's properties.
     pub token: Token,
     /// Key of the parent's row, empty for none.
     pub parent: Vec<u8>,
-    /// Compiled policies, with what they were compiled from.
+    /// Cached compiled policies, with their inputs.
     pub compiled: ArcSwapOption<Compiled>,
-    /// What it has from whom it stands for, with the generation of the subjects that this was found in.
+    /// Cached identity, with the generation of the identity store that it was read at.
     pub identity: ArcSwapOption<(u64, Arc<Identity>)>,
-    /// How records name it.
+    /// The token's identifier in audit records.
     pub name: Arc<SessionName>,
-    /// Until when its ancestors live (`None`: for ever), with the generation of the tokens that this was found in.
+    /// Cached earliest expiry of its ancestors (`None`: never), with the token generation that it was read at.
     pub family: ArcSwapOption<(u64, Option<Timestamp>)>,
 }
 
 impl Session {
-    /// A token in use, just opened. `group` is what it ends with: its parent or the log-in method that made it, if any.
+    /// Creates a session. `group` is the token's owner, if any: its parent or the auth mount that issued it.
     pub fn new(key: [u8; 32], token: Token, group: Vec<u8>) -> Self {
         let parent = if token.login.is_some() { Vec::new() } else { group };
         let entity = token.entity.map(Id::to_uuid);
@@ -231,13 +231,13 @@ impl Session {
         }
     }
 
-    /// The same of a batch token, with its text.
+    /// Creates the session of a batch token.
     pub fn of_batch(key: [u8; 32], token: Token, parent: Vec<u8>, text: &str) -> Self {
         Self { name: Arc::new(SessionName::of(text)), ..Self::new(key, token, parent) }
     }
 }
 
-/// Opened tokens by key.
+/// Decrypted tokens by row key.
 pub type Sessions = Copies<Session>;
 
 /// Reads a token's row.
@@ -262,7 +262,7 @@ pub fn put(draft: &mut Draft<'_>, key: &[u8; 32], token: &Token, parent: &[u8]) 
     Ok(())
 }
 
-/// The same for a token whose text and accessor were drawn in this decision: neither is looked up.
+/// Like [`put`], without lookups, for a token whose text and accessor were just generated.
 ///
 /// # Errors
 /// As [`put`].
@@ -279,7 +279,7 @@ fn encode(token: &Token, parent: &[u8]) -> Result<(Columns, Vec<u8>), Refusal> {
     Ok((Columns { group: parent.to_vec(), due: token.expires.map(|end| end.0), head: None }, body))
 }
 
-/// The newest state of a token, within a decision.
+/// Reads a token and its row group, as seen by the draft.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -288,7 +288,7 @@ pub fn get(draft: &mut Draft<'_>, key: &[u8]) -> Result<Option<(Token, Vec<u8>)>
 }
 
 impl Worker {
-    /// The token behind an accessor; `None` if there is none, or it has ended.
+    /// Looks up a token by accessor; `None` if it does not exist or is no longer valid.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
@@ -301,18 +301,18 @@ impl Worker {
     }
 }
 
-/// The row key of a token. Both forms of one that a Vault made have the same.
+/// Returns the row key of a token. The short and long forms of an imported token have the same key.
 pub fn key_of(keyring: &Keyring, token: &str) -> [u8; 32] {
     let long = imported::Long::read(token);
     keyring.token_hash(long.as_ref().and_then(imported::Long::stored).unwrap_or(token.as_bytes()))
 }
 
-/// A fresh service token: `s.` and 24 characters of base 62 (142 bits).
+/// Generates a service token: `s.` and 24 base-62 characters (142 bits).
 pub fn fresh(entropy: &dyn Entropy) -> Secret<String> {
     fresh_as("s.", entropy)
 }
 
-/// The same with another beginning.
+/// Generates a token with another prefix.
 pub fn fresh_as(prefix: &str, entropy: &dyn Entropy) -> Secret<String> {
     let mut text = String::with_capacity(prefix.len() + RANDOM_CHARS);
     text.push_str(prefix);
@@ -320,14 +320,14 @@ pub fn fresh_as(prefix: &str, entropy: &dyn Entropy) -> Secret<String> {
     Secret::new(text)
 }
 
-/// This many characters of base 62.
+/// Generates `chars` random base-62 characters.
 pub fn random_text(chars: usize, entropy: &dyn Entropy) -> Secret<String> {
     let mut text = String::with_capacity(chars);
     push_random(&mut text, chars, entropy);
     Secret::new(text)
 }
 
-/// A fresh accessor: 24 characters of base 62.
+/// Generates an accessor: 24 base-62 characters.
 pub fn fresh_accessor(entropy: &dyn Entropy) -> String {
     let mut text = String::new();
     push_random(&mut text, RANDOM_CHARS, entropy);
@@ -352,7 +352,7 @@ fn push_random(text: &mut String, chars: usize, entropy: &dyn Entropy) {
     }
 }
 
-/// Puts a token with root's rights in place that never ends.
+/// Stores a root token that never expires.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -368,15 +368,15 @@ pub fn put_root_token(draft: &mut Draft<'_>, text: &Secret<String>, has_lease: b
     put(draft, &key, &root, b"")
 }
 
-/// The compiled policies of a token, with what they were compiled from.
+/// The compiled policies of a token, with their inputs.
 #[derive(Debug)]
 pub struct Compiled {
     pub(crate) acl: Acl,
     /// The generation of the policies.
     pub(crate) policies: u64,
-    /// What the token had from whom it stands for.
+    /// The token's identity at compile time.
     pub(crate) identity: Option<Arc<Identity>>,
-    /// Who has the token, for rules; made when they are asked first.
+    /// The token's principal for rules; built on first use.
     pub(crate) principal: OnceLock<Principal>,
 }
 

@@ -1,4 +1,4 @@
-//! Takes policies away whose end has come. They count for nothing from that moment on; this is only about their rows.
+//! Removes expired policies. They have no effect from the moment of expiry; this only cleans up their rows.
 
 use std::cell::RefCell;
 
@@ -11,20 +11,20 @@ use crate::error::Refusal;
 use crate::runtime::worker::Worker;
 use crate::tables::policies;
 
-/// Policies that one turn removes at most.
+/// Most policies removed per run.
 const REMOVED_MAX: usize = 64;
 
-/// Removes what has ended, one command for each so that its record names it, and says how many policies that were.
+/// Removes expired policies and returns the count. Each gets its own command, so that its audit record names it.
 ///
 /// # Errors
 /// No audit record can be written, a row cannot be read, or nothing can be written.
 pub async fn remove_ended(worker: &Worker) -> Result<usize, Refusal> {
     let now = worker.app.barrier.judged_at();
-    // WHY: the table has no index for this, and what is in memory knows it, too.
+    // The table has no index for this, so check the in-memory policies first.
     if policies::first_end(&worker.tables()?.policies).is_none_or(|end| now <= end) {
         return Ok(0);
     }
-    // A policy still stands at its last moment.
+    // A policy is still valid at the instant of its expiry.
     let due = worker.reader().due(Table::Policies, now.0.saturating_sub(1), REMOVED_MAX).map_err(storage)?;
     let mut removed = 0;
     for row in &due {
@@ -33,7 +33,7 @@ pub async fn remove_ended(worker: &Worker) -> Result<usize, Refusal> {
     Ok(removed)
 }
 
-/// Removes the policy of this row, unless it was written anew since it was found.
+/// Removes the policy of this row, unless it was rewritten since it was found.
 async fn remove(worker: &Worker, key: &[u8]) -> Result<bool, Refusal> {
     let keys = worker.app.barrier.keyring()?;
     let mut facts = Facts::of_server(&worker.app.barrier);

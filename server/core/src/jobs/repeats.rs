@@ -1,5 +1,4 @@
-//! Forgets writes that came with an id of their caller's, when their time is up. They count for nothing from that moment
-//! on; this is only about their rows.
+//! Removes expired idempotency records. They have no effect from the moment of expiry; this only cleans up their rows.
 
 use std::cell::RefCell;
 
@@ -13,10 +12,10 @@ use crate::runtime::worker::Worker;
 
 /// Rows that one command removes at most.
 const ROWS_MAX: usize = 256;
-/// How long rows wait for others whose time is up, in seconds: fewer commands, and fewer records of them.
+/// Seconds for which expired rows accumulate, to reduce the number of commands and audit records.
 const WAIT_S: i64 = 60;
 
-/// Removes what is due, in one command, and says how many rows that were: 0 when nothing has waited long enough.
+/// Removes expired rows in one command and returns the count: 0 if none has waited long enough.
 ///
 /// # Errors
 /// No audit record can be written, a row cannot be read, or nothing can be written.
@@ -34,7 +33,7 @@ pub async fn forget(worker: &Worker) -> Result<usize, Refusal> {
         .write(&RefCell::new(facts), |draft| {
             let mut removed = 0;
             for row in &due {
-                // Another write may have taken the place of the one that was found.
+                // Another write may have replaced the row since it was found.
                 let now = draft.now().0;
                 if draft.get(Table::Repeats, &row.key)?.is_some_and(|row| row.due.is_some_and(|due| due <= now)) {
                     draft.remove(Table::Repeats, &row.key)?;

@@ -17,7 +17,7 @@ fn outcomes(folder: &Path, segment_bytes: u64) -> Outcomes {
 }
 
 #[test]
-fn records_wait_for_the_file_and_not_without_end() {
+fn backlog_is_bounded_and_written_later() {
     let place = TempDir::new().unwrap();
     let (folder, elsewhere) = (place.path().join("audit"), place.path().join("elsewhere"));
     let outcomes = outcomes(&folder, 64 << 10);
@@ -32,15 +32,15 @@ fn records_wait_for_the_file_and_not_without_end() {
     apply();
     assert!(!outcomes.is_late() && outcomes.has_room());
 
-    // The next file cannot be made.
+    // The next segment cannot be created.
     fs::rename(&folder, &elsewhere).unwrap();
     let mut late = 0;
     while outcomes.has_room() {
         apply();
         late += u64::from(outcomes.is_late());
-        assert!(late < 100_000, "they wait without end");
+        assert!(late < 100_000, "the backlog is unbounded");
     }
-    assert!(late > 10_000, "what a leader took before is applied: {late}");
+    assert!(late > 10_000, "entries that the leader already accepted are applied: {late}");
     assert!(!outcomes.make_durable().unwrap());
 
     fs::rename(&elsewhere, &folder).unwrap();
@@ -52,7 +52,7 @@ fn records_wait_for_the_file_and_not_without_end() {
 }
 
 #[test]
-fn what_is_applied_again_after_a_start_is_recorded_once() {
+fn entries_reapplied_after_restart_are_recorded_once() {
     let place = TempDir::new().unwrap();
     let entropy = SeededEntropy::new(2);
     let intent = |second| {
@@ -74,7 +74,7 @@ fn what_is_applied_again_after_a_start_is_recorded_once() {
     assert_eq!(again.first_missing(), 4);
     // The state had entry 2 when the node started.
     (3..6).for_each(|index| again.record(at(index), intents(index)));
-    assert_eq!(again.journal().last_index(), 4, "they follow later");
+    assert_eq!(again.journal().last_index(), 4, "records are buffered until open");
     again.open();
     again.record(at(6), intents(6));
     drop(again);
@@ -89,7 +89,7 @@ fn what_is_applied_again_after_a_start_is_recorded_once() {
 }
 
 #[test]
-fn each_record_of_a_command_has_its_place_wherever_a_crash_cuts_them() {
+fn records_stay_in_order_after_a_crash_at_any_line() {
     let entropy = SeededEntropy::new(3);
     let facts = |second| Facts::new(Id::random(&entropy), Timestamp(0).plus_seconds(second), None, "vault");
     let command = |others: i64| {
@@ -114,7 +114,7 @@ fn each_record_of_a_command_has_its_place_wherever_a_crash_cuts_them() {
         record(&outcomes(place.path(), 64 << 10));
         let (text, file) = read(place.path());
         let end: usize = text.split_inclusive('\n').take(lines).map(str::len).sum();
-        // A part of the next line got there, too.
+        // Part of the next line was written too.
         fs::write(&file, &text[..text.len().min(end + 30)]).unwrap();
 
         let again = outcomes(place.path(), 64 << 10);
@@ -130,7 +130,7 @@ fn each_record_of_a_command_has_its_place_wherever_a_crash_cuts_them() {
 }
 
 #[test]
-fn a_log_in_says_how_and_who_and_whether_it_succeeded() {
+fn login_record_has_method_principal_and_outcome() {
     let entropy = SeededEntropy::new(4);
     let made = Facts::new(Id::random(&entropy), Timestamp(0), None, "vault");
     let said = |principal, token: Option<&str>, outcome, code| {
@@ -157,7 +157,7 @@ fn a_log_in_says_how_and_who_and_whether_it_succeeded() {
 }
 
 #[test]
-fn the_page_of_records_names_events_that_exist() {
+fn documented_events_exist() {
     let page = include_str!("../../../../../docs/reference/audit-record.md");
     let events = page.split("\n## Events\n").nth(1).unwrap().split("\n## ").next().unwrap();
     let named: Vec<_> = events.split('`').filter(|word| word.contains('_') && !word.contains('.')).collect();

@@ -1,4 +1,4 @@
-//! Where the plain stream goes: a file that is only added to, and may be renamed at any time, or standard output.
+//! The destination of the plain stream: standard output, or an append-only file that may be renamed at any time.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -8,20 +8,20 @@ use std::path::{Path, PathBuf};
 
 use super::Place;
 
-/// The name that stands for standard output.
+/// The name that selects standard output.
 pub const STDOUT: &str = "stdout";
-/// How much of the end of a file is looked at for its last record; a good deal longer than any.
+/// Bytes at the end of a file that are searched for its last record; far more than any record.
 const END_BYTES: u64 = 256 << 10;
 
-/// A file or standard output, and what is on its way there.
+/// A file or standard output, with its write buffer.
 pub(super) struct Target {
     /// `None`: standard output.
     path: Option<PathBuf>,
     file: Option<File>,
-    /// Whole lines. The first bytes of them are written.
+    /// Complete lines, of which the first `written` bytes have been written.
     lines: Vec<u8>,
     written: usize,
-    /// What the file ends with behind its last whole line: a crash came in between.
+    /// The incomplete last line of the file, left by a crash.
     begun: Vec<u8>,
 }
 
@@ -31,7 +31,7 @@ impl Target {
         Self { path, file: None, lines: Vec::new(), written: 0, begun: Vec::new() }
     }
 
-    /// Makes sure that the file is the one of that name. One that was renamed is left as it is.
+    /// Opens the file, or reopens it if it was renamed. A renamed file is left unchanged.
     pub(super) fn open(&mut self) -> io::Result<()> {
         let Some(path) = &self.path else {
             if self.file.is_none() {
@@ -45,20 +45,20 @@ impl Target {
             if there.is_ok_and(|there| (there.dev(), there.ino()) == (open.dev(), open.ino())) {
                 return Ok(());
             }
-            // Its last records are nowhere else in the stream.
+            // The old file has the stream's only copy of its last records.
             file.sync_data().map_err(named)?;
             self.begun.clear();
         }
-        // Those who ship logs are often in the file's group.
+        // Log shippers are often in the file's group.
         let file = OpenOptions::new().read(true).append(true).create(true).mode(0o640).open(path).map_err(named)?;
         self.file = Some(file);
-        // A line that did not get into the other file whole begins anew in this one.
+        // A line that was only partly written to the old file is rewritten in full.
         let whole = self.lines.get(..self.written).and_then(|done| done.iter().rposition(|byte| *byte == b'\n'));
         self.written = whole.map_or(0, |end| end + 1);
         Ok(())
     }
 
-    /// The last record in the file, if there is one. What stands behind it is completed by the next record.
+    /// Returns the position of the file's last record, if any. The next record completes a partial line after it.
     pub(super) fn last(&mut self) -> io::Result<Option<Place>> {
         let (Some(file), Some(_)) = (&self.file, &self.path) else { return Ok(None) };
         let length = file.metadata()?.len();
@@ -71,7 +71,7 @@ impl Target {
         Ok(lines.find_map(|line| serde_json::from_slice(line).ok()))
     }
 
-    /// Adds a line to what is to be written.
+    /// Buffers a line.
     pub(super) fn push(&mut self, line: &[u8]) {
         let begun = std::mem::take(&mut self.begun);
         match line.strip_prefix(begun.as_slice()) {
@@ -83,12 +83,12 @@ impl Target {
         }
     }
 
-    /// How many bytes wait to be written.
+    /// Returns the number of buffered bytes.
     pub(super) fn waiting(&self) -> usize {
         self.lines.len() - self.written
     }
 
-    /// Writes what waits. After a failure it goes on at the same byte.
+    /// Writes the buffer. After a failure, the next call resumes at the same byte.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         if self.waiting() > 0 {
             self.open()?;
@@ -107,7 +107,7 @@ impl Target {
         Ok(())
     }
 
-    /// Waits until the disk has what was written. Standard output has no disk.
+    /// Syncs the file. Does nothing for standard output.
     pub(super) fn sync(&self) -> io::Result<()> {
         match (&self.path, &self.file) {
             (Some(_), Some(file)) => file.sync_data(),

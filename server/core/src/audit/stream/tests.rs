@@ -39,7 +39,7 @@ impl Node {
         AuditStream::start(&config, journal).unwrap().unwrap()
     }
 
-    /// One life of the node: it records that many, and what of the stream was not there before is given back.
+    /// Starts the node, writes `records` records, and stops it once the stream has caught up.
     fn live(&self, records: u64) {
         let journal = self.journal();
         let stream = self.stream(&journal);
@@ -57,7 +57,7 @@ fn write(journal: &Journal, records: u64) {
     journal.append(&mut batch).unwrap();
 }
 
-/// The numbers of the records of a text, all of whose lines are records.
+/// Returns the `seq` of each line of `text`.
 fn numbers(text: &str) -> Vec<u64> {
     assert!(text.is_empty() || text.ends_with('\n'));
     text.lines().map(|line| serde_json::from_str::<Place>(line).unwrap().seq).collect()
@@ -66,13 +66,13 @@ fn numbers(text: &str) -> Vec<u64> {
 fn wait(until: impl Fn() -> bool) {
     let started = Instant::now();
     while !until() {
-        assert!(started.elapsed() < Duration::from_secs(30), "it does not happen");
+        assert!(started.elapsed() < Duration::from_secs(30), "timed out");
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn every_record_comes_once_over_restarts_and_rotations() {
+fn streams_each_record_once_across_restarts_and_rotations() {
     let node = Node::new();
     node.live(3000);
     node.live(1);
@@ -94,14 +94,14 @@ fn every_record_comes_once_over_restarts_and_rotations() {
 }
 
 #[test]
-fn a_line_that_a_crash_cut_is_completed() {
+fn completes_a_line_truncated_by_a_crash() {
     let node = Node::new();
     node.live(100);
     let whole = node.text();
     for cut in [1, 100, whole.lines().last().unwrap().len() + 1, whole.len()] {
         let file = OpenOptions::new().write(true).open(node.file()).unwrap();
         file.set_len((whole.len() - cut) as u64).unwrap();
-        // The place is kept once in a while, and a crash comes in between.
+        // The position is saved only periodically, so a crash can leave it stale.
         fs::write(node.place.path().join("audit").join(PLACE), r#"{"stream":"0","seq":1}"#).unwrap();
         if cut == whole.len() {
             let stream = node.journal().stream().to_owned();
@@ -118,7 +118,7 @@ fn a_line_that_a_crash_cut_is_completed() {
 }
 
 #[test]
-fn it_begins_with_what_comes_and_goes_on_in_the_next_incarnation() {
+fn starts_at_new_records_and_continues_in_the_next_incarnation() {
     let mut node = Node::new();
     write(&node.journal(), 50);
     node.live(2);
@@ -133,7 +133,7 @@ fn it_begins_with_what_comes_and_goes_on_in_the_next_incarnation() {
 }
 
 #[test]
-fn what_cannot_be_written_waits_and_holds_up_nobody() {
+fn unwritable_target_does_not_block_and_catches_up() {
     let node = Node::new();
     fs::create_dir(node.file()).unwrap();
     let journal = node.journal();

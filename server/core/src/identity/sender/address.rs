@@ -1,4 +1,4 @@
-//! Where a client sent its request: what a proof has to say of that.
+//! The URL that a client sent its request to, which a DPoP proof must match.
 
 use std::net::Ipv6Addr;
 
@@ -9,7 +9,7 @@ use keyward_dpop::Url;
 use crate::runtime::app::App;
 use keyward_node::tls;
 
-/// The whole address that a request came to, if this server goes by that name.
+/// Returns the full URL of a request, if its host is one of this server's names.
 pub fn address(app: &App, uri: &Uri, headers: &HeaderMap) -> Option<Url> {
     let host = match uri.authority().map(Authority::as_str) {
         Some(host) => host,
@@ -36,8 +36,7 @@ fn bases(app: &App) -> Vec<String> {
     config.cluster.api_address.iter().cloned().chain(names.iter().map(of_name)).collect()
 }
 
-/// `path` at `base`, if `host` is that of `base`. A name that begins with `*.` stands for all names one level below it, as in a
-/// certificate.
+/// Joins `path` to `base` if `host` matches `base`. As in a certificate, `*.` matches one label.
 fn joined(base: &str, host: &str, path: &str) -> Option<Url> {
     let (scheme, name) = base.split_once("://")?;
     let asked = Url::parse(&format!("{scheme}://{host}"))?;
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_selects_its_address() {
+    fn host_selects_the_base_url() {
         for (base, host, address) in [
             ("https://keyward.example", "keyward.example", Some("https://keyward.example/v1/a")),
             ("https://keyward.example", "Keyward.Example:443", Some("https://keyward.example/v1/a")),

@@ -1,7 +1,7 @@
-//! Proofs that were taken, and the nonces that they are made with: the memory of one process.
+//! DPoP nonces and the replay cache of one process.
 //!
-//! A nonce says when this process gave it, under a key that was drawn at its start. So only this process takes a proof with
-//! it, and remembers the proof until the nonce ends: nobody takes one twice, whichever node leads meanwhile.
+//! A nonce is its issue time, authenticated with a key generated at startup. Only this process accepts proofs with it,
+//! and it remembers them until the nonce expires. No proof is accepted twice, even if the leader changes.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -18,52 +18,52 @@ use sha2::{Digest as _, Sha256};
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 
-/// How long a nonce is good for.
+/// Lifetime of a nonce.
 const LIFE_MS: u64 = 120_000;
-/// How old a nonce is when its user is given the next one with the answer.
+/// Age of a nonce from which the response carries a new one.
 const RENEWED_MS: u64 = 60_000;
-/// Proofs are forgotten together that were made with nonces of one span.
+/// Width of a bucket. Proofs whose nonces fall in the same bucket are evicted together.
 const SPAN_MS: u64 = 10_000;
-/// Proofs that are remembered.
+/// Most proofs in the cache.
 const PROOFS_MAX: usize = 2_000_000;
-/// Proofs of one key that are remembered.
+/// Most proofs per key in the cache.
 const OF_KEY_MAX: usize = 20_000;
-/// What the MAC of a nonce is for.
+/// Domain separator of the nonce MAC.
 const PURPOSE: &[u8] = b"keyward:dpop-nonce:v1";
 
 /// Part of a SHA-256.
 type Short = [u8; 16];
 
-/// Nonces of this process, and the proofs that it took.
+/// Issues nonces and detects replayed proofs.
 pub struct Proofs {
     mac: Hmac<Sha256>,
-    /// Since the start of the process.
+    /// Time since the process started.
     elapsed: Box<dyn Fn() -> Duration + Send + Sync>,
     taken: Mutex<Taken>,
-    /// Proofs that came a second time.
+    /// Number of replayed proofs.
     pub replayed: Count,
     failures: [Count; Failure::ALL.len()],
 }
 
-/// Why a proof is not taken.
+/// The reason a proof was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotTaken {
-    /// Its nonce has ended, or is none of this process.
+    /// Its nonce has expired or was not issued by this process.
     Nonce,
-    /// It was taken before.
+    /// It was already used.
     Again,
-    /// No more can be remembered, of this key or at all.
+    /// The cache is full, for this key or overall.
     Full,
 }
 
 impl Proofs {
-    /// The memory of a process that starts.
+    /// Creates an empty cache with a new nonce key.
     pub fn new(entropy: &dyn Entropy) -> Self {
         let start = Instant::now();
         Self::with_clock(entropy, move || start.elapsed())
     }
 
-    /// The same with a clock that never goes back.
+    /// Like `new`, with a given monotonic clock.
     fn with_clock(entropy: &dyn Entropy, elapsed: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         let mut key = Secret::new([0; 64]);
         entropy.fill(key.expose_mut());
@@ -83,17 +83,17 @@ impl Proofs {
         URL_SAFE_NO_PAD.encode([&issued[..], &mac[..16]].concat())
     }
 
-    /// Takes a proof that passed all other checks, for this request; one that is begun anew may show it again. Says whether the
-    /// key is due for another nonce.
+    /// Accepts a proof that passed all other checks. A retry of the same `request` may present it again. Returns
+    /// whether the client should get a new nonce.
     ///
     /// # Errors
-    /// [`NotTaken`]; nothing is remembered then.
+    /// [`ProofRejection`]; nothing is cached then.
     pub fn take(&self, proof: &Proof, request: Id) -> Result<bool, NotTaken> {
         let issued_ms = self.issued_ms(&proof.nonce).ok_or(NotTaken::Nonce)?;
         let (key, id) = (short(&[&proof.jkt]), short(&[&proof.jkt, &proof.jti]));
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        // INVARIANT: the clock is read under the lock. Who waits for it with an older time could take a proof as fresh that
-        // was forgotten meanwhile.
+        // INVARIANT: the clock is read under the lock. With an earlier time, a waiting thread could accept a proof that
+        // was evicted meanwhile.
         let now_ms = self.now_ms();
         let age_ms = now_ms.saturating_sub(issued_ms);
         if age_ms > LIFE_MS {
@@ -108,21 +108,21 @@ impl Proofs {
         outcome.map(|()| age_ms >= RENEWED_MS)
     }
 
-    /// How many proofs are remembered.
+    /// Returns the number of cached proofs.
     pub fn remembered(&self) -> usize {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         taken.forget(self.now_ms());
         taken.spans.iter().map(|span| span.proofs.len()).sum()
     }
 
-    /// Counts a proof that was refused.
+    /// Counts a rejected proof.
     pub fn note(&self, failure: Failure) {
         if let Some(count) = self.failures.get(failure as usize) {
             count.note();
         }
     }
 
-    /// How many proofs were refused, by the check that they did not pass.
+    /// Returns the number of rejected proofs per failed check.
     pub fn failures(&self) -> impl Iterator<Item = (&'static str, u64)> {
         Failure::ALL.iter().zip(&self.failures).map(|(failure, count)| (failure.step(), count.get()))
     }
@@ -131,7 +131,7 @@ impl Proofs {
         u64::try_from((self.elapsed)().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// When this process gave a nonce, if it did.
+    /// Returns the issue time of a nonce, if this process issued it.
     fn issued_ms(&self, nonce: &str) -> Option<u64> {
         let bytes: [u8; 24] = URL_SAFE_NO_PAD.decode(nonce).ok()?.try_into().ok()?;
         let (issued, mac) = bytes.split_first_chunk()?;
@@ -140,7 +140,7 @@ impl Proofs {
     }
 }
 
-/// What is remembered, by the span in which the nonce was given. What has ended goes with its span, at no cost for the others.
+/// Used proofs, bucketed by the issue time of their nonce, so that eviction drops whole buckets.
 struct Taken {
     spans: Vec<Span>,
     proofs_max: usize,
@@ -149,14 +149,14 @@ struct Taken {
 
 struct Span {
     number: u64,
-    /// Each proof with the request that it was taken for.
+    /// The request id of each proof.
     proofs: HashMap<Short, Id>,
-    /// How many there are of a key.
+    /// The number of proofs per key.
     of_key: HashMap<Short, usize>,
 }
 
 impl Taken {
-    /// Drops the spans whose last nonce has ended.
+    /// Drops the buckets whose last nonce has expired.
     fn forget(&mut self, now_ms: u64) {
         self.spans.retain(|span| (span.number + 1).saturating_mul(SPAN_MS).saturating_add(LIFE_MS) > now_ms);
     }
@@ -214,7 +214,7 @@ mod tests {
 
     use super::*;
 
-    /// A memory whose clock is set by hand, in milliseconds.
+    /// Returns a cache with a manual clock, in milliseconds.
     fn memory(seed: u64) -> (Proofs, Arc<AtomicU64>) {
         let clock = Arc::new(AtomicU64::new(5_000));
         let read = Arc::clone(&clock);
@@ -230,12 +230,12 @@ mod tests {
     const SECOND: Id = Id([2; 16]);
 
     #[test]
-    fn a_proof_is_taken_once() {
+    fn proof_is_accepted_once() {
         let (proofs, clock) = memory(1);
         let nonce = proofs.nonce();
         assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false));
         assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Again));
-        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false), "the same request, begun anew");
+        assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false), "a retry of the same request");
         assert_eq!(proofs.take(&proof("k", "b", &nonce), SECOND), Ok(false));
         assert_eq!(proofs.take(&proof("l", "a", &nonce), SECOND), Ok(false));
         clock.fetch_add(LIFE_MS, Ordering::SeqCst);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nonce_ends_and_its_proofs_with_it() {
+    fn proofs_expire_with_their_nonce() {
         let (proofs, clock) = memory(1);
         let nonce = proofs.nonce();
         assert_eq!(proofs.take(&proof("k", "a", &nonce), FIRST), Ok(false));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nonce_is_of_its_process() {
+    fn rejects_nonce_of_another_process() {
         let ((proofs, _), (other, _)) = (memory(1), memory(2));
         let nonce = other.nonce();
         for nonce in
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_full_takes_no_more_and_forgets_nothing() {
+    fn full_cache_rejects_without_evicting() {
         let (proofs, clock) = memory(1);
         {
             let mut taken = proofs.taken.lock().unwrap();
@@ -286,17 +286,17 @@ mod tests {
         assert_eq!([take("k", "a", &nonce), take("k", "b", &nonce)], [Ok(false); 2]);
         clock.fetch_add(SPAN_MS * 3, Ordering::SeqCst);
         let later = proofs.nonce();
-        assert_eq!(take("k", "c", &later), Err(NotTaken::Full), "the key has as many as it may");
+        assert_eq!(take("k", "c", &later), Err(NotTaken::Full), "the key is at its limit");
         assert_eq!([take("l", "a", &later), take("l", "b", &later), take("m", "a", &later)], [Ok(false); 3]);
         assert_eq!(take("n", "a", &later), Err(NotTaken::Full));
         assert_eq!(proofs.take(&proof("k", "a", &nonce), SECOND), Err(NotTaken::Again));
         clock.fetch_add(LIFE_MS - SPAN_MS, Ordering::SeqCst);
-        assert_eq!(take("k", "c", &later), Ok(true), "what has ended makes room");
+        assert_eq!(take("k", "c", &later), Ok(true), "expired proofs free capacity");
         assert_eq!(proofs.remembered(), 4);
     }
 
     #[test]
-    fn of_many_at_once_one_is_taken() {
+    fn only_one_concurrent_use_is_accepted() {
         let proofs = memory(1).0;
         let nonce = proofs.nonce();
         for round in 0..100 {

@@ -1,11 +1,10 @@
-//! Groups of groups: what is above a member, and that nothing is above itself.
+//! Nested groups: ancestor lookup and cycle detection.
 
 use std::collections::BTreeSet;
 
 use keyward_model::Id;
 
-/// All groups that `member` is in, through groups of groups too, each once. `parents` gives those that something is in
-/// directly.
+/// Returns all groups that contain `member`, directly or not. `parents` returns the direct ones.
 ///
 /// # Errors
 /// Those of `parents`.
@@ -18,7 +17,7 @@ pub fn all<E>(member: Id, mut parents: impl FnMut(Id) -> Result<Vec<Id>, E>) -> 
     Ok(found)
 }
 
-/// Whether `group` would be in itself with these groups in it.
+/// Returns whether adding `members` to `group` would create a cycle.
 ///
 /// # Errors
 /// Those of `parents`.
@@ -52,17 +51,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_above_is_found_once() {
+    fn finds_each_ancestor_once() {
         for (of, above) in [(1, &[2, 3, 4, 5][..]), (3, &[4, 5]), (5, &[]), (6, &[])] {
             let expected: BTreeSet<Id> = above.iter().copied().map(id).collect();
             assert_eq!(all(id(of), parents), Ok(expected), "{of}");
         }
         let circle = |member: Id| Ok::<_, Infallible>(vec![id((member.0[0] + 1) % 3)]);
-        assert_eq!(all(id(0), circle).unwrap().len(), 3, "a circle has an end");
+        assert_eq!(all(id(0), circle).unwrap().len(), 3, "terminates on a cycle");
     }
 
     #[test]
-    fn no_group_is_in_itself() {
+    fn detects_cycles() {
         for (group, members, closes) in [
             (4, &[][..], false),
             (4, &[4], true),

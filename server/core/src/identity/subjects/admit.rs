@@ -1,4 +1,4 @@
-//! Whom a log-in stands for.
+//! Maps a login to its entity.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,7 @@ use super::{change, rows};
 use crate::tables::mounts::Mount;
 use crate::error::Refusal;
 
-/// Whom a caller stands for that the log-in method of `mount` knows as `name`. At the first log-in an entity is made that has
-/// this name as its only alias.
+/// Returns the entity of the alias `name` at the auth method `mount`. The first login creates the entity and the alias.
 ///
 /// # Errors
 /// [`Refusal::Forbidden`]: the entity is disabled.
@@ -50,7 +49,7 @@ pub fn set_alias_metadata(
     change::put_alias(draft, &alias)
 }
 
-/// A name for an entity that nobody named.
+/// Generates an unused entity name.
 ///
 /// # Errors
 /// A row cannot be read.

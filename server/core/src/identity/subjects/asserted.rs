@@ -1,4 +1,4 @@
-//! What an outside issuer says about a caller at a log-in: the metadata of its alias, and its external groups.
+//! Claims of an external issuer at login: alias metadata and external groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::{change, rows, rules};
 use crate::tables::mounts::Mount;
 use crate::error::Refusal;
 
-/// See the module. Each log-in replaces what the one before said.
+/// The issuer's claims about a caller. Each login replaces those of the previous one.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]
 pub struct Asserted {
     /// Metadata of the alias.
@@ -22,7 +22,7 @@ pub struct Asserted {
     pub groups: Vec<String>,
 }
 
-/// Takes the entity of an alias out of the groups that its issuer named. Without the alias, no log-in would correct them.
+/// Removes an alias's entity from the groups that its issuer asserted. Without the alias, no login would update them.
 pub(super) fn withdraw(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     Asserted::default().set_groups(draft, alias.place.mount, alias.entity).map(drop)
 }
@@ -58,7 +58,7 @@ impl Asserted {
         if changed { Identity::of(draft, entity) } else { Ok(identity) }
     }
 
-    /// Of the groups with an alias at this mount, the entity is in the named ones and no other. Says whether that is a change.
+    /// Sets the entity's memberships among the groups with an alias at this mount. Returns whether they changed.
     fn set_groups(&self, draft: &mut Draft<'_>, mount: Id, entity: Id) -> Result<bool, Refusal> {
         let mut missing = BTreeSet::new();
         for name in &self.groups {

@@ -1,4 +1,4 @@
-//! Changes of subjects: each leaves all rows that tell of an entity, an alias or a group in agreement.
+//! Updates of entities, aliases and groups. Each keeps all related rows consistent.
 
 use keyward_model::{Id, Table};
 use keyward_state::{Columns, Draft};
@@ -10,7 +10,7 @@ use super::{FORMAT, above, asserted, merge, rules};
 use crate::error::Refusal;
 use crate::formats;
 
-/// Puts an entity in place.
+/// Creates or updates an entity.
 ///
 /// # Errors
 /// Another one has its name; a member of the cluster runs a release without entities.
@@ -25,7 +25,7 @@ pub fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> Result<(), Refusal>
     put(draft, rows::ENTITIES, entity.id, Id::ZERO, entity)
 }
 
-/// Removes an entity with its aliases, takes it out of its groups, and ends its tokens; none is no error.
+/// Removes an entity with its aliases and memberships, which invalidates its tokens. Succeeds if it does not exist.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -48,10 +48,10 @@ pub fn remove_entity(draft: &mut Draft<'_>, id: Id) -> Result<(), Refusal> {
     Ok(draft.remove(Table::Subjects, &rows::key(rows::ENTITIES, id))?)
 }
 
-/// Puts an alias in place.
+/// Creates or updates an alias.
 ///
 /// # Errors
-/// Its entity has another one at the same log-in method; another alias has its name there.
+/// The entity has another alias at the same auth method, or the name is in use there.
 pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     rules::name(&alias.place.name)?;
     rules::metadata(&alias.custom_metadata)?;
@@ -72,7 +72,7 @@ pub fn put_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal> {
     put(draft, rows::ALIASES, alias.id, alias.entity, alias)
 }
 
-/// Removes an alias, and the memberships that came by it.
+/// Removes an alias and the memberships that it conferred.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -83,8 +83,8 @@ pub fn remove_alias(draft: &mut Draft<'_>, alias: &Alias) -> Result<(), Refusal>
     Ok(draft.remove(Table::Subjects, &rows::key(rows::ALIASES, alias.id))?)
 }
 
-/// Removes the names that a log-in method knows entities and groups by, until `left` are removed or the command is full. Takes
-/// from `left` what it removes, and says whether none is left.
+/// Removes the entity and group aliases of an auth method until `left` is used up or the command is full. Decrements
+/// `left` per alias, and returns whether all were removed.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -113,7 +113,7 @@ pub fn remove_aliases_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usi
     Ok(true)
 }
 
-/// Puts a group in place; its members stay, except those that came by an alias which it no longer has.
+/// Creates or updates a group. Members are retained, except those conferred by an alias that it no longer has.
 ///
 /// # Errors
 /// Another one has its name or its alias; a member of the cluster runs a release without groups.
@@ -144,7 +144,7 @@ pub fn put_group(draft: &mut Draft<'_>, group: &Group) -> Result<(), Refusal> {
     put(draft, rows::GROUPS, group.id, Id::ZERO, group)
 }
 
-/// Removes a group, and takes it out of those that it is in; none is no error. Its members stay.
+/// Removes a group and its memberships, but not its members. Succeeds if it does not exist.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -172,10 +172,10 @@ fn remove_group_alias(draft: &mut Draft<'_>, alias: &GroupAlias) -> Result<(), R
     Ok(draft.remove(Table::Subjects, &rows::key(rows::GROUP_ALIASES, alias.id))?)
 }
 
-/// Lets a group have these entities and no other.
+/// Sets the member entities of a group.
 ///
 /// # Errors
-/// One does not exist; who is in the group is not for administrators to say.
+/// An entity does not exist, or the group is external.
 pub fn set_entities(draft: &mut Draft<'_>, group: &Group, wanted: &[Id]) -> Result<(), Refusal> {
     if group.kind == GroupKind::External {
         return Err(Refusal::malformed("member entities can't be set manually for external groups"));
@@ -186,10 +186,10 @@ pub fn set_entities(draft: &mut Draft<'_>, group: &Group, wanted: &[Id]) -> Resu
     set_members(draft, rows::ENTITY_MEMBERS, group.id, wanted)
 }
 
-/// Lets a group have these groups and no other.
+/// Sets the member groups of a group.
 ///
 /// # Errors
-/// One does not exist, or is above this one; who is in the group is not for administrators to say.
+/// A member does not exist or would create a cycle, or the group is external.
 pub fn set_groups(draft: &mut Draft<'_>, group: &Group, wanted: &[Id]) -> Result<(), Refusal> {
     if group.kind == GroupKind::External {
         return Err(Refusal::malformed("member groups can't be set for external groups"));
@@ -214,7 +214,7 @@ fn set_members(draft: &mut Draft<'_>, of: Id, group: Id, wanted: &[Id]) -> Resul
     Ok(())
 }
 
-/// Puts one member into a group.
+/// Adds a member to a group.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -223,8 +223,8 @@ pub fn put_member(draft: &mut Draft<'_>, of: Id, group: Id, member: Id) -> Resul
     Ok(draft.put(Table::Subjects, &rows::member_key(of, group, member), columns, b"")?)
 }
 
-/// Makes entities part of `to`: it gets their aliases and groups, and their tokens stand for it. Their policies and their
-/// metadata are gone. Of several aliases at one log-in method the one in `keep` stays.
+/// Merges entities into `to`, which gets their aliases, groups and tokens. Their policies and metadata are dropped.
+/// `keep` selects among several aliases at one auth method.
 ///
 /// # Errors
 /// Several aliases at one method, and `keep` names none of them or several.
@@ -261,7 +261,7 @@ fn place(draft: &Draft<'_>, of: Named, place: &Place) -> Vec<u8> {
     rows::place_key(draft.keyring(), of, place.mount, &place.name)
 }
 
-/// Lets the name with the key `now` stand for `to`, and the one before for nothing.
+/// Points the name index row `now` at `to`, and removes the row `before` on a rename.
 fn point(
     draft: &mut Draft<'_>,
     before: Option<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! What a token has beside its own: from the entity that it stands for, and from all groups that this one is in.
+//! The policies and template values that a token inherits from its entity and that entity's groups.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use crate::identity::token::{Session, Token};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 
-/// What an entity gives its tokens.
+/// The resolved identity of an entity's tokens.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// The entity is there and not disabled. Otherwise its tokens and its log-ins are refused.
+    /// Whether the entity exists and is enabled. Otherwise its tokens and logins are rejected.
     pub open: bool,
-    /// Names of policies, of the entity and of all groups above it; sorted.
+    /// Sorted policy names of the entity and all its direct and indirect groups.
     pub policies: Vec<String>,
-    /// What templates in policies are filled with.
+    /// The values for policy templates.
     pub subject: Subject,
 }
 
 impl Identity {
-    /// What the entity with this id gives.
+    /// Resolves the identity of the entity `id`.
     ///
     /// # Errors
     /// A row cannot be read.
@@ -38,7 +38,7 @@ impl Identity {
         let mut policies = BTreeSet::from_iter(entity.policies);
         let mut groups = Vec::new();
         for id in above::all(entity.id, |of| Ok::<_, Refusal>(rows::belongings(rows, of)?.groups))? {
-            // A group that a row of a member names is there: both go in one command.
+            // A membership row implies its group: both are removed in one command.
             let group = rows::group(rows, id)?.ok_or_else(|| Refusal::internal("a member of a group that is gone"))?;
             policies.extend(group.policies);
             groups.push(template::Group { id: id.to_uuid(), name: group.name, metadata: group.metadata });
@@ -76,14 +76,14 @@ impl Identity {
 }
 
 impl Worker {
-    /// What a session has from whom it stands for; `None` if that is nobody. Rows are read after a change of any subject, and
-    /// what comes out as before is the same copy: rights that were compiled from it stay good.
+    /// Returns the identity of a session, or `None` if it has no entity. It is reloaded after any change of the
+    /// identity store; if unchanged, the same `Arc` is returned, so that ACLs compiled from it stay valid.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
     pub fn identity(&self, session: &Session) -> Result<Option<Arc<Identity>>, Refusal> {
         let Some(entity) = session.token.entity else { return Ok(None) };
-        // Read first: a change that comes in between makes this old, never wrongly new.
+        // Read the generation first: a concurrent change then makes the result stale, never wrongly current.
         let generation = self.app.barrier.generations().of(Table::Subjects);
         let known = session.identity.load_full();
         if let Some(known) = known.as_ref().filter(|known| known.0 == generation) {
@@ -91,7 +91,7 @@ impl Worker {
         }
         let mut found = self.identity_of(entity)?;
         if let Some(login) = session.token.login.as_ref().filter(|_| found.open) {
-            // The name that logged in may belong to another entity by now: who shuts that one means this token, too.
+            // The login alias may belong to another entity by now. Disabling that entity must block this token too.
             let keyring = self.app.barrier.keyring()?;
             let owner =
                 rows::entity_at(&mut Seen { keyring: &keyring, reader: self.reader() }, login.mount, &login.alias)?;
@@ -108,7 +108,7 @@ impl Worker {
         Ok(Some(identity))
     }
 
-    /// What this entity gives its tokens now.
+    /// Resolves the current identity of an entity.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.
@@ -117,7 +117,7 @@ impl Worker {
         Identity::of(&mut Seen { keyring: &keyring, reader: self.reader() }, entity)
     }
 
-    /// The answer that tells of a token ([`Token::shown`]), with what it has from whom it stands for.
+    /// Builds the `auth` response of a token ([`Token::auth_response`]), including its identity policies.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.

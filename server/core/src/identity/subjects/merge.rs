@@ -1,4 +1,4 @@
-//! What becomes of the aliases of entities that turn out to be one.
+//! Resolves the aliases of merged entities.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use super::records::Alias;
 /// The aliases after a merge.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Aliases {
-    /// Those of the merged entity, one at each log-in method.
+    /// The aliases of the merged entity, one per auth method.
     pub kept: Vec<Alias>,
-    /// Those that have to go.
+    /// The aliases to remove.
     pub dropped: Vec<Alias>,
 }
 
-/// Gives all of these aliases to the entity `to`. Where several are of one log-in method, the one in `keep` stays.
+/// Assigns all aliases to the entity `to`. `keep` selects among several at one auth method.
 ///
 /// # Errors
-/// `keep` names none of them, or several: which ones there are.
+/// `keep` selects none or several; the message lists the candidates.
 pub fn aliases(to: Id, all: Vec<Alias>, keep: &[Id]) -> Result<Aliases, String> {
     let mut by_mount: BTreeMap<Id, Vec<Alias>> = BTreeMap::new();
     for alias in all {
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn one_alias_stays_at_each_method() {
+    fn keeps_one_alias_per_auth_method() {
         let all = vec![alias(1, 10, 7), alias(2, 20, 7), alias(3, 20, 8)];
         let to = Id([10; 16]);
         for keep in [&[][..], &[1, 2], &[3]] {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alias_remembers_whose_it_was() {
+    fn alias_records_its_former_entity() {
         let after = aliases(Id([10; 16]), vec![alias(1, 10, 7), alias(3, 20, 8)], &[]).unwrap();
         assert_eq!(after.kept[0].merged_from, []);
         assert_eq!(after.kept[1].merged_from, [Id([20; 16])]);

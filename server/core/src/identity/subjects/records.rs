@@ -1,4 +1,4 @@
-//! Entities, aliases and groups, as kept sealed in their rows.
+//! Entities, aliases and groups, as stored in their encrypted rows.
 
 use std::collections::BTreeMap;
 
@@ -7,42 +7,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::tables::mounts::Mount;
 
-/// A person or a machine, whichever way it logs in.
+/// A person or machine, independent of the auth method.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entity {
     /// Never reused: tokens name their entity by it.
     pub id: Id,
-    /// Unique, whatever its case.
+    /// Unique, ignoring case.
     pub name: String,
     /// Names of policies, sorted.
     pub policies: Vec<String>,
-    /// What an administrator noted about it.
+    /// Metadata set by an administrator.
     pub metadata: BTreeMap<String, String>,
-    /// Its tokens and its log-ins are refused.
+    /// Whether its tokens and logins are rejected.
     pub disabled: bool,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// When it was last changed.
     pub updated: Timestamp,
-    /// Entities that became part of it.
+    /// Entities that were merged into it.
     pub merged: Vec<Id>,
 }
 
-/// The name of an entity at one log-in method.
+/// The name of an entity at one auth method.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Alias {
     /// Its own id.
     pub id: Id,
-    /// Whose it is.
+    /// The entity that it belongs to.
     pub entity: Id,
-    /// Where it is known by that name.
+    /// The auth mount and the name there.
     pub place: Place,
-    /// What an administrator noted about it.
+    /// Metadata set by an administrator.
     pub custom_metadata: BTreeMap<String, String>,
-    /// What the log-in method said about it at the last log-in.
+    /// Metadata set by the auth method at the last login.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: BTreeMap<String, String>,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// When it was last changed.
     pub updated: Timestamp,
@@ -50,7 +50,7 @@ pub struct Alias {
     pub merged_from: Vec<Id>,
 }
 
-/// A name at a log-in method.
+/// A name at an auth method.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Place {
     /// The method's mount.
@@ -66,47 +66,47 @@ pub struct Place {
 pub struct Group {
     /// Never reused.
     pub id: Id,
-    /// Unique, whatever its case.
+    /// Unique, ignoring case.
     pub name: String,
-    /// Who says who is in it. Never changes.
+    /// How membership is managed. Never changes.
     pub kind: GroupKind,
     /// Names of policies, sorted.
     pub policies: Vec<String>,
-    /// What an administrator noted about it.
+    /// Metadata set by an administrator.
     pub metadata: BTreeMap<String, String>,
-    /// Of an external group: what a log-in method calls it.
+    /// The alias of an external group.
     pub alias: Option<GroupAlias>,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// When it was last changed.
     pub updated: Timestamp,
 }
 
-/// Who says who is in a group.
+/// How the membership of a group is managed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupKind {
-    /// Administrators.
+    /// By administrators.
     Internal,
-    /// A log-in method.
+    /// By an auth method.
     External,
 }
 
-/// What a log-in method calls a group.
+/// The name of a group at an auth method.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GroupAlias {
     /// Its own id.
     pub id: Id,
-    /// Where it is known by that name.
+    /// The auth mount and the name there.
     pub place: Place,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// When it was last changed.
     pub updated: Timestamp,
 }
 
 impl Entity {
-    /// An entity that has nothing but its name.
+    /// Creates an entity with only a name.
     pub fn new(name: String, now: Timestamp, entropy: &dyn Entropy) -> Self {
         Self {
             id: Id::random(entropy),
@@ -122,7 +122,7 @@ impl Entity {
 }
 
 impl Alias {
-    /// The name of `entity` at `place`.
+    /// Creates an alias of `entity`.
     pub fn new(entity: Id, place: Place, now: Timestamp, entropy: &dyn Entropy) -> Self {
         Self {
             id: Id::random(entropy),
@@ -138,7 +138,7 @@ impl Alias {
 }
 
 impl Place {
-    /// `name` at the log-in method of this mount.
+    /// Returns `name` at the auth method `mount`.
     pub fn at(mount: &Mount, name: &str) -> Self {
         Self { mount: mount.id, accessor: mount.accessor.clone(), name: name.to_owned() }
     }
@@ -161,7 +161,7 @@ impl Group {
 }
 
 impl GroupKind {
-    /// The word on the wire.
+    /// Returns the name used in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Internal => "internal",
@@ -169,7 +169,7 @@ impl GroupKind {
         }
     }
 
-    /// The kind that a word stands for.
+    /// Parses the name used in the API.
     pub fn named(word: &str) -> Option<Self> {
         [Self::Internal, Self::External].into_iter().find(|kind| kind.name() == word)
     }

@@ -1,20 +1,20 @@
-//! Where subjects lie in their table, and how they are found there.
+//! Row layout and lookups of the identity store.
 //!
 //! | row | key | `group` | body |
 //! |---|---|---|---|
 //! | entity | [`ENTITIES`], its id | | [`Entity`] |
 //! | name of an entity | [`ENTITY_NAMES`], sealed name | | the entity's id |
-//! | former id of an entity | [`MERGED`], that id | | the id of the entity that it became part of |
+//! | former id of an entity | [`MERGED`], that id | | the id of the entity that it was merged into |
 //! | alias | [`ALIASES`], its id | the entity | [`Alias`] |
-//! | name of an alias | names of the log-in method, sealed name | | the ids of the entity and the alias |
+//! | name of an alias | names of the auth method, sealed name | | the ids of the entity and the alias |
 //! | group | [`GROUPS`], its id | | [`Group`] |
 //! | name of a group | [`GROUP_NAMES`], sealed name | | the group's id |
 //! | alias of a group | [`GROUP_ALIASES`], its id | | the group's id |
-//! | name of such an alias | names of the log-in method, sealed name | | the group's id |
+//! | name of such an alias | names of the auth method, sealed name | | the group's id |
 //! | member of a group | [`ENTITY_MEMBERS`] or [`GROUP_MEMBERS`], the group's id, the member's | the member | |
 //!
-//! Names are sealed with their ASCII letters in lower case, so no two differ by that alone. Log-in methods may write them
-//! either way. Entities and groups are found by their name as it is: policies judge the path that it is part of.
+//! Names are sealed with their ASCII letters in lower case, so no two differ by that alone. Auth methods may use
+//! either case. Entities and groups are looked up by exact name, because policies match the path that contains it.
 
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table};
@@ -27,26 +27,27 @@ use serde::de::DeserializeOwned;
 use super::records::{Alias, Entity, Group, Place};
 use crate::error::Refusal;
 
-/// What the keys of entities begin with.
+/// Key prefix of entities.
 pub const ENTITIES: Id = Id(*b"identity-entity-");
-/// Under which names of entities are sealed.
+/// Namespace of encrypted entity names.
 pub const ENTITY_NAMES: Id = Id(*b"identity-e-name-");
-/// What the keys of entities that became part of another begin with.
+/// Key prefix of the ids of merged entities.
 pub const MERGED: Id = Id(*b"identity-merged-");
-/// What the keys of aliases begin with.
+/// Key prefix of aliases.
 pub const ALIASES: Id = Id(*b"identity-alias--");
-/// What the keys of groups begin with.
+/// Key prefix of groups.
 pub const GROUPS: Id = Id(*b"identity-group--");
-/// Under which names of groups are sealed.
+/// Namespace of encrypted group names.
 pub const GROUP_NAMES: Id = Id(*b"identity-g-name-");
-/// What the keys of groups' aliases begin with.
+/// Key prefix of group aliases.
 pub const GROUP_ALIASES: Id = Id(*b"identity-g-alias");
-/// What the keys of entities in groups begin with.
+/// Key prefix of entity memberships.
 pub const ENTITY_MEMBERS: Id = Id(*b"identity-members");
-/// What the keys of groups in groups begin with.
+/// Key prefix of group memberships.
 pub const GROUP_MEMBERS: Id = Id(*b"identity-subgrps");
 
-/// Whose names are sealed under a log-in method. No path begins with a slash, so they share no place with its own rows.
+/// The kind of alias names stored under an auth mount. No path starts with a slash, so they cannot collide with the
+/// mount's own rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Named {
     /// Names of aliases.
@@ -55,15 +56,15 @@ pub enum Named {
     Groups,
 }
 
-/// The rows of subjects, as a request or a decision sees them.
+/// Read access to the identity store, from a reader or a draft.
 pub trait Rows {
-    /// The keys of names.
+    /// Returns the keyring that encrypts names.
     fn keyring(&self) -> &Keyring;
 
-    /// The row with this key, opened.
+    /// Reads and decrypts a row.
     ///
     /// # Errors
-    /// It cannot be read or does not open.
+    /// It cannot be read or decrypted.
     fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal>;
 
     /// Keys of all rows that belong to an entity or a group, in no particular order.
@@ -72,7 +73,7 @@ pub trait Rows {
     /// They cannot be read.
     fn keys_of(&mut self, owner: Id) -> Result<Vec<Vec<u8>>, Refusal>;
 
-    /// Keys of all rows whose key begins so, in order.
+    /// Returns the keys with this prefix, in order.
     ///
     /// # Errors
     /// They cannot be read.
@@ -97,11 +98,11 @@ impl Rows for Draft<'_> {
     }
 }
 
-/// The state as one thread reads it.
+/// A view of the applied state through one thread's reader.
 pub struct Seen<'a> {
-    /// Opens the rows.
+    /// Decrypts the rows.
     pub keyring: &'a Keyring,
-    /// Sees one state.
+    /// Reads a consistent state.
     pub reader: &'a Reader,
 }
 
@@ -128,11 +129,11 @@ impl Rows for Seen<'_> {
 
 impl std::fmt::Debug for Seen<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Seen").finish_non_exhaustive()
+        f.debug_struct("StateView").finish_non_exhaustive()
     }
 }
 
-/// The key of something by its id.
+/// Returns the row key of `id` under the prefix `of`.
 pub fn key(of: Id, id: Id) -> Vec<u8> {
     [of.0, id.0].concat()
 }
@@ -142,7 +143,7 @@ pub fn name_key(keyring: &Keyring, of: Id, name: &str) -> Vec<u8> {
     keyring.names().key(of, name.to_ascii_lowercase().as_bytes())
 }
 
-/// What the keys of names at a log-in method begin with.
+/// Returns the key prefix of alias names at an auth method.
 pub fn places(keyring: &Keyring, of: Named, mount: Id) -> Id {
     let folder: &[u8] = match of {
         Named::Aliases => b"/aliases",
@@ -151,7 +152,7 @@ pub fn places(keyring: &Keyring, of: Named, mount: Id) -> Id {
     keyring.names().folder(mount, folder)
 }
 
-/// The key of a name at a log-in method.
+/// Returns the key of an alias name at an auth method.
 pub fn place_key(keyring: &Keyring, of: Named, mount: Id, name: &str) -> Vec<u8> {
     name_key(keyring, places(keyring, of, mount), name)
 }
@@ -169,7 +170,7 @@ pub fn entity(rows: &mut impl Rows, id: Id) -> Result<Option<Entity>, Refusal> {
     record(rows, ENTITIES, id)
 }
 
-/// The entity that a token stands for: the one with this id, or the one that it became part of.
+/// Returns the entity with this id, or the one that it was merged into.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -190,7 +191,7 @@ pub fn entity_named(rows: &mut impl Rows, name: &str) -> Result<Option<Entity>, 
     Ok(found.filter(|entity| entity.name == name))
 }
 
-/// The id of the entity that a log-in method knows by this name.
+/// Returns the id of the entity with this alias at an auth method.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -207,7 +208,7 @@ pub fn alias(rows: &mut impl Rows, id: Id) -> Result<Option<Alias>, Refusal> {
     record(rows, ALIASES, id)
 }
 
-/// An alias by its name at a log-in method.
+/// An alias by its name at an auth method.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -224,7 +225,7 @@ pub fn alias_by_key(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Alias>, R
     let Some(row) = rows.row(key)? else { return Ok(None) };
     match ids(row.body.expose()).as_slice() {
         [_, id] => alias(rows, *id),
-        _ => Err(Refusal::internal("the name of an alias names none")),
+        _ => Err(Refusal::internal("malformed index row of an alias name")),
     }
 }
 
@@ -254,7 +255,7 @@ pub fn group_with_alias(rows: &mut impl Rows, alias: Id) -> Result<Option<Group>
     named(rows, &key(GROUP_ALIASES, alias))?.map_or(Ok(None), |id| group(rows, id))
 }
 
-/// A group by what a log-in method calls it.
+/// A group by its alias name at an auth method.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -263,7 +264,7 @@ pub fn group_at(rows: &mut impl Rows, mount: Id, name: &str) -> Result<Option<Gr
     group_by_key(rows, &key)
 }
 
-/// A group by the key of what a log-in method calls it.
+/// A group by the key of its alias name.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -271,7 +272,7 @@ pub fn group_by_key(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Group>, R
     named(rows, key)?.map_or(Ok(None), |id| group(rows, id))
 }
 
-/// What belongs to an entity or a group.
+/// The aliases and memberships of an entity or group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Belongings {
     /// Ids of an entity's aliases, sorted.
@@ -280,7 +281,7 @@ pub struct Belongings {
     pub groups: Vec<Id>,
 }
 
-/// What belongs to an entity or a group: one look-up.
+/// Returns the aliases and memberships of an entity or group, in one lookup.
 ///
 /// # Errors
 /// The rows cannot be read.
@@ -290,7 +291,7 @@ pub fn belongings(rows: &mut impl Rows, owner: Id) -> Result<Belongings, Refusal
         match ids(&key).as_slice() {
             [ALIASES, alias] => found.aliases.push(*alias),
             [ENTITY_MEMBERS | GROUP_MEMBERS, group, _] => found.groups.push(*group),
-            _ => return Err(Refusal::internal("something unknown belongs to an entity or a group")),
+            _ => return Err(Refusal::internal("an entity or group owns a row of unknown kind")),
         }
     }
     found.aliases.sort_unstable();
@@ -321,10 +322,10 @@ fn record<T: DeserializeOwned>(rows: &mut impl Rows, of: Id, id: Id) -> Result<O
     rows.row(&key(of, id))?.map(|opened| decode(&opened)).transpose()
 }
 
-/// Reads the body of an entity, an alias or a group.
+/// Decodes the body of an entity, alias or group.
 ///
 /// # Errors
-/// It is none.
+/// The body is malformed.
 pub fn decode<T: DeserializeOwned>(opened: &Opened) -> Result<T, Refusal> {
     serde_json::from_slice(opened.body.expose()).map_err(|error| Refusal::damaged("subject row", error))
 }
@@ -333,7 +334,7 @@ pub fn decode<T: DeserializeOwned>(opened: &Opened) -> Result<T, Refusal> {
 fn named(rows: &mut impl Rows, key: &[u8]) -> Result<Option<Id>, Refusal> {
     let Some(row) = rows.row(key)? else { return Ok(None) };
     let first = ids(row.body.expose()).first().copied();
-    first.map(Some).ok_or_else(|| Refusal::internal("a name of a subject names none"))
+    first.map(Some).ok_or_else(|| Refusal::internal("malformed index row of an entity or group name"))
 }
 
 /// The ids that a key or a body consists of.

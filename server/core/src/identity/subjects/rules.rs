@@ -1,4 +1,4 @@
-//! What may be kept of an entity, an alias or a group.
+//! Validation of entities, aliases and groups.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use crate::error::Refusal;
 
 /// The longest name of an entity, an alias or a group, in bytes. It is part of a row's key.
 const NAME_BYTES_MAX: usize = 512;
-/// Notes about one of them.
+/// Most metadata entries.
 const NOTES_MAX: usize = 64;
-/// Bytes of the name of a note.
+/// Longest metadata key, in bytes.
 const NOTE_NAME_BYTES_MAX: usize = 128;
-/// Bytes of a note.
+/// Longest metadata value, in bytes.
 const NOTE_BYTES_MAX: usize = 512;
 
-/// Names of policies in their one form. `root` is for tokens alone: it would reach everybody in a group.
+/// Normalises policy names. `root` is allowed only on tokens: a group would pass it to all its members.
 ///
 /// # Errors
 /// [`Refusal::Malformed`]
@@ -27,7 +27,7 @@ pub fn policies(given: &[String]) -> Result<Vec<String>, Refusal> {
     Ok(policies)
 }
 
-/// A name that can be found again.
+/// Validates a name.
 ///
 /// # Errors
 /// [`Refusal::Malformed`]
@@ -41,7 +41,7 @@ pub fn name(name: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Notes that templates may put into paths.
+/// Validates metadata, which templates may insert into paths.
 ///
 /// # Errors
 /// [`Refusal::Malformed`]
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_is_no_policy_of_an_entity_or_a_group() {
+    fn rejects_root_policy() {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         assert_eq!(policies(&owned(&["Team", " a", "a", ""])).unwrap(), ["a", "team"]);
         for given in [&["root"][..], &["a", " ROOT "]] {
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_notes_have_bounds() {
+    fn enforces_name_and_metadata_limits() {
         for (text, fits) in [("", false), ("a", true), (&"a".repeat(512), true), (&"a".repeat(513), false)] {
             assert_eq!(name(text).is_ok(), fits, "{}", text.len());
         }

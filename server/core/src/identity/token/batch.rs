@@ -1,8 +1,8 @@
-//! Batch tokens: not stored. What is known of one is sealed in its text, so that any node proves and opens it without a
-//! look-up, and making one writes nothing.
+//! Batch tokens. Their data is encrypted in the token itself, so any node can verify one without a lookup, and issuing
+//! one writes nothing.
 //!
-//! So none can be renewed, counted or revoked. One ends when its time is up, when its parent ends, when the log-in method that
-//! made it is disabled, and for all paths when its policies are deleted.
+//! They cannot be renewed, use-limited or revoked. One becomes invalid when it or its parent expires, or its auth
+//! method is disabled, and loses all access when its policies are deleted.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -18,22 +18,22 @@ use super::{Origin, Token, TokenKind};
 use crate::error::Refusal;
 use crate::formats;
 
-/// How the text of each begins.
+/// The prefix of batch tokens.
 const PREFIX: &str = "b.";
 
 /// Longest text of a batch token. It comes with every request, in a header.
 pub const TEXT_BYTES_MAX: usize = 4096;
 
-/// The first format whose members know batch tokens: others would refuse them.
+/// The first data format with batch tokens. Older members would reject them.
 const FORMAT: u32 = 2;
 
-/// What is sealed in the text. A later release that needs more adds a form, since its texts live on through an upgrade.
+/// The encrypted payload. To extend it, add a variant: existing tokens outlive an upgrade.
 #[derive(Serialize, Deserialize)]
 enum Sealed {
     First(Facts),
 }
 
-/// The members of [`Token`] that a batch token has.
+/// The fields of [`Token`] that a batch token has.
 #[derive(Serialize, Deserialize)]
 struct Facts {
     policies: Vec<String>,
@@ -53,8 +53,8 @@ struct Facts {
     parent: Vec<u8>,
 }
 
-/// Gives `token`, whose life has begun, out as a batch token, and takes from it what such a token does not have. `parent` is
-/// the row key of the token that it ends with; empty for none. Gives its text, which is kept nowhere.
+/// Issues `token`, whose TTL is already set, as a batch token, and clears the fields that such tokens lack. `parent` is
+/// the parent's row key, or empty. Returns the text, which is not stored.
 ///
 /// # Errors
 /// It would be a root token or have limited uses; it is too long; a member of the cluster does not know batch tokens.
@@ -62,7 +62,7 @@ pub fn issue(draft: &mut Draft<'_>, token: &mut Token, parent: &[u8]) -> Result<
     issue_in(formats::FIRST, draft, token, parent)
 }
 
-/// The same where `format` is known to be in use, which may save a look-up.
+/// Like [`issue`], when `format` is known to be in use, which may save a lookup.
 ///
 /// # Errors
 /// As [`issue`].
@@ -108,12 +108,12 @@ pub fn issue_in(
     Ok(text)
 }
 
-/// Whether a text begins as a batch token does.
+/// Returns whether `text` has the batch token prefix.
 pub fn is_like(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
 
-/// Proves and opens a batch token: what is known of it, and the row key of its parent. `None` for any other text.
+/// Verifies and decrypts a batch token, returning it with its parent's row key. `None` for any other text.
 pub fn open(keyring: &Keyring, text: &str) -> Option<(Token, Vec<u8>)> {
     let sealed = URL_SAFE_NO_PAD.decode(text.strip_prefix(PREFIX)?).ok()?;
     let body = keyring.open_token(&sealed).ok()?;

@@ -45,7 +45,7 @@ impl NodeState for TokenCache {
 }
 
 impl Worker {
-    /// The session that belongs to a token; `None` if there is no such token or it has ended.
+    /// Looks up a token; `None` if it does not exist or is no longer valid.
     ///
     /// # Errors
     /// Sealed, or the row cannot be read.
@@ -61,7 +61,7 @@ impl Worker {
         }
     }
 
-    /// The batch token, opened; `None` if it is none.
+    /// Decrypts a batch token; `None` if `token` is not one.
     fn opened_batch(&self, keyring: &Keyring, key: &[u8; 32], token: &str) -> Option<Arc<Session>> {
         if !batch::is_like(token) {
             return None;
@@ -78,7 +78,8 @@ impl Worker {
         })
     }
 
-    /// Whether a batch token may be used: its time is not up, its ancestors live, and the log-in method that made it stands.
+    /// Returns whether a batch token is valid: it has not expired, its ancestors are valid, and its auth method is
+    /// still enabled.
     fn batch_lives(&self, session: &Session) -> Result<bool, Refusal> {
         let (now, generation) = (self.app.barrier.judged_at(), self.app.state::<TokenCache>().sessions.generation());
         if session.token.is_expired(now) || !self.family_lives(session, generation, now)? {
@@ -100,7 +101,7 @@ impl Worker {
         Ok((!ended && self.family_lives(&session, generation, now)?).then_some(session))
     }
 
-    /// The token, opened, as it stands in its row, and a generation of tokens in which it stood so.
+    /// Returns the decrypted token row, and a token generation at which it was current.
     fn opened_token(&self, key: &[u8; 32]) -> Result<(Option<Arc<Session>>, u64), Refusal> {
         let sessions = &self.app.state::<TokenCache>().sessions;
         let (found, generation) = sessions.get(key);
@@ -115,8 +116,8 @@ impl Worker {
         Ok((Some(session), generation))
     }
 
-    /// Whether all ancestors of a token live: it ends with the first of them, also before its row is removed. The answer
-    /// is kept until any token changes.
+    /// Returns whether all ancestors of a token are valid. A token expires with the first of them, even before its row
+    /// is removed. The result is cached until any token changes.
     fn family_lives(&self, session: &Session, generation: u64, now: Timestamp) -> Result<bool, Refusal> {
         if session.parent.is_empty() {
             return Ok(true);

@@ -1,4 +1,4 @@
-//! Tokens that a Vault made. Its clients hold a long form: the stored token and a signature, in protobuf and base64url.
+//! Tokens imported from Vault. Clients hold a long form: the stored token and a signature, in protobuf and base64url.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,7 +12,7 @@ use crate::error::Refusal;
 use crate::runtime::worker::Worker;
 use crate::tables::ledger::{Fact, Ledger};
 
-/// What the names of imported tokens begin with, below the token store.
+/// The prefix of imported token names, below the token store.
 pub const BELOW: &str = "accessors/";
 
 /// Characters after the prefix. The signature alone takes 46; a stored token has 24.
@@ -56,8 +56,8 @@ impl Long {
     }
 }
 
-/// A token whose time ran out here may have been renewed at its source, so a later snapshot brings it anew. One that was
-/// revoked or used up here stays in the ledger, and never comes back.
+/// Removes an expired token from the import ledger: it may have been renewed at its source, so a later snapshot imports
+/// it again. A token that was revoked or used up here stays in the ledger and is never reimported.
 pub(super) fn lapse(draft: &mut Draft<'_>, token: &Token) -> Result<(), Refusal> {
     match token.imported.filter(|_| !token.is_withdrawn()) {
         Some(source) => Ledger::forget(draft, source, &format!("auth/token/{BELOW}{}", token.accessor)),
@@ -65,7 +65,7 @@ pub(super) fn lapse(draft: &mut Draft<'_>, token: &Token) -> Result<(), Refusal>
     }
 }
 
-/// The first field with this number that has a length. Only numbers and such fields occur.
+/// Returns the first length-delimited field with this number. Only varint and length-delimited fields occur.
 fn field(mut message: &[u8], number: u64) -> Option<&[u8]> {
     loop {
         let (tag, value) = (varint(&mut message)?, varint(&mut message)?);

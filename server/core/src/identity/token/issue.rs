@@ -1,4 +1,4 @@
-//! What a new token may be: its policies, its name, its chosen id.
+//! Rules for a new token's policies, display name and custom id.
 
 use std::borrow::Cow;
 
@@ -7,23 +7,23 @@ use keyward_policy::sanitize_policies;
 /// The policy that only the server gives, to the tokens of wrapped responses.
 const RESPONSE_WRAPPING: &str = "response-wrapping";
 
-/// What decides on the policies of a new token.
+/// The inputs that determine the policies of a new token.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
-    /// As asked for; nothing: those of the parent.
+    /// The requested policies; empty to inherit the parent's.
     pub given: &'a [String],
-    /// Those of the parent.
+    /// The parent's policies.
     pub parent: &'a [String],
-    /// Whether the caller has `sudo` where it called.
+    /// Whether the caller has `sudo` on the request path.
     pub sudo: bool,
-    /// Whether `default` is not wanted.
+    /// Whether to omit `default`.
     pub no_default: bool,
 }
 
-/// The policies of a new token, in their one form.
+/// Returns the normalised policies of a new token.
 ///
 /// # Errors
-/// The text of the refusal.
+/// The error message.
 pub fn policies(wish: &Wish<'_>) -> Result<Vec<String>, Cow<'static, str>> {
     let add_default = match (wish.given, wish.sudo) {
         ([], _) => false,
@@ -44,10 +44,10 @@ pub fn policies(wish: &Wish<'_>) -> Result<Vec<String>, Cow<'static, str>> {
     Ok(policies)
 }
 
-/// That nobody gets what only the server gives, or what only a root token gives.
+/// Checks that `response-wrapping` is not assigned, and that only a root token assigns `root`.
 ///
 /// # Errors
-/// The text of the refusal.
+/// The error message.
 pub fn check(policies: &[String], parent: &[String]) -> Result<(), Cow<'static, str>> {
     if policies.iter().any(|name| name == RESPONSE_WRAPPING) {
         return Err(format!("cannot assign policy \"{RESPONSE_WRAPPING}\"").into());
@@ -59,7 +59,7 @@ pub fn check(policies: &[String], parent: &[String]) -> Result<(), Cow<'static, 
     Ok(())
 }
 
-/// The name by which a token is shown: `token`, or `token-` and the name asked for, in letters, digits and hyphens.
+/// Returns `token`, or `token-` and the requested name reduced to letters, digits and hyphens.
 pub fn display_name(given: &str) -> String {
     if given.is_empty() {
         return "token".to_owned();
@@ -69,10 +69,10 @@ pub fn display_name(given: &str) -> String {
     full.strip_suffix('-').map_or_else(|| full.clone(), str::to_owned)
 }
 
-/// Whether a token may be the one that the caller chose. Forms of drawn tokens are kept for those.
+/// Validates a custom token id. The forms of generated tokens are reserved.
 ///
 /// # Errors
-/// The text of the refusal.
+/// The error message.
 pub fn check_chosen(id: &str) -> Result<(), &'static str> {
     if id.starts_with("hvs.") {
         Err("custom token ID cannot have the 'hvs.' prefix")
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn chosen_ids() {
+    fn validates_custom_ids() {
         for (id, fine) in
             [("given-1", true), ("a b/c", true), ("s.x", false), ("hvs.x", false), ("a.b", false), ("hvs", true)]
         {

@@ -1,7 +1,7 @@
-//! Takes tokens away whose time is up, with all that descends from them.
+//! Removes expired tokens and their descendants.
 //!
-//! An expired token is refused from the moment on at which it expires, and so is every token below it; this is only
-//! about their rows. It is done by the leader, in commands of bounded size, the most overdue first.
+//! They are rejected from the moment of expiry; this only cleans up their rows. The leader does so in commands of
+//! bounded size, most overdue first.
 
 use std::cell::RefCell;
 
@@ -17,7 +17,7 @@ use crate::runtime::worker::Worker;
 /// Tokens and cubbyhole entries that one command of the reaper removes at most.
 pub const REAP_ROWS_MAX: usize = 256;
 
-/// Removes expired tokens with their descendants, in one command of at most `limit` tokens and cubbyhole entries, and says
+/// Removes expired tokens with their descendants, in one command of at most `limit` tokens and cubbyhole entries, and returns
 /// how many it removed: 0 when nothing is due, or while sealed.
 ///
 /// # Errors

@@ -1,8 +1,8 @@
-//! The end of tokens: with all that descends from them, in steps of bounded size.
+//! Revocation of tokens and their descendants, in steps of bounded size.
 //!
-//! A family may be of any size, a command may not. So a token that is revoked stops working at once, and everything
-//! below it with it (a token lives only while its ancestors do); the rows go in this command as far as its bound reaches,
-//! and the rest is left to the reaper.
+//! A token tree can be larger than one command. A revoked token and its descendants stop working at once, because a
+//! token is valid only while its ancestors are. The command removes as many rows as fit, and the reaper removes the
+//! rest.
 
 use keyward_model::{Id, Table};
 use keyward_state::Draft;
@@ -14,8 +14,8 @@ use crate::error::Refusal;
 /// Most tokens and cubbyhole rows that one revocation removes, or children that it changes, in its own command.
 const REVOKE_ROWS_MAX: usize = 256;
 
-/// Ends a token and all its descendants, and removes them with their accessors, their cubbyholes and what they wrap.
-/// What is too much for one command is due at once: the reaper removes it. No such token is no error.
+/// Revokes a token and its descendants, removing their accessors, cubbyholes and wrapped responses. Rows that do not
+/// fit in the command are left to the reaper. Succeeds if the token does not exist.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -30,8 +30,8 @@ pub fn revoke_tree(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<(), Refusal>
     Ok(())
 }
 
-/// Removes a token and its descendants, the youngest generation first, until `left` tokens and cubbyhole rows are
-/// removed or the command is full. Takes from `left` what it removes, and says whether the token itself is gone.
+/// Removes a token and its descendants, leaves first, until `left` is used up or the command is full. Decrements `left`
+/// per token and cubbyhole row, and returns whether the token itself was removed.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -53,8 +53,8 @@ pub fn revoke_some(draft: &mut Draft<'_>, key: &[u8], left: &mut usize) -> Resul
     Ok(true)
 }
 
-/// Ends tokens that a log-in method made, with their descendants, until `left` rows are removed or the command is full. Takes
-/// from `left` what it removes, and says whether none is left.
+/// Revokes the tokens of an auth method and their descendants until `left` is used up or the command is full.
+/// Decrements `left` per row, and returns whether all were removed.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -72,7 +72,7 @@ pub fn revoke_of_method(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> R
     }
 }
 
-/// Removes one token that can have no children (that of a wrapped response), with what it wraps.
+/// Removes a wrapping token, which has no children, and its wrapped response.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -81,7 +81,7 @@ pub fn revoke_one(draft: &mut Draft<'_>, key: &[u8]) -> Result<(), Refusal> {
     remove(draft, key, false, &mut left).map(|_| ())
 }
 
-/// Makes orphans of a token's children, as many as one command takes, and says whether it was all of them.
+/// Orphans as many of a token's children as fit in one command. Returns whether that was all of them.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -99,8 +99,8 @@ pub fn adopt(draft: &mut Draft<'_>, key: &[u8]) -> Result<bool, Refusal> {
     Ok(all)
 }
 
-/// Removes one token without children, once its cubbyhole is empty. `false` if `left` or the command was used up before.
-/// `lapsed`: it goes because its time, or that of an ancestor, is over.
+/// Removes a childless token after clearing its cubbyhole. Returns `false` if `left` or the command ran out first.
+/// `expired` means that it or an ancestor expired.
 fn remove(draft: &mut Draft<'_>, key: &[u8], lapsed: bool, left: &mut usize) -> Result<bool, Refusal> {
     let Some((token, _)) = get(draft, key)? else { return Ok(true) };
     let entries = Tree { mount: token.cubbyhole, leaves: Table::Entries };

@@ -1,4 +1,4 @@
-//! The answer that hands a token out, or tells of its renewal.
+//! The `auth` response for an issued or renewed token.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::Token;
 
-/// The `auth` object. Its members are in the order of their names, as in all answers.
+/// The `auth` object. Its fields are sorted by name, as in all responses.
 #[derive(Serialize)]
 struct Auth<'a> {
     accessor: &'a str,
@@ -30,8 +30,8 @@ struct Auth<'a> {
 }
 
 impl Token {
-    /// The answer that tells of it: `shown` is the token itself, empty where only its accessor was known, and
-    /// `identity_policies` are those that it has from whom it stands for.
+    /// Builds the `auth` response. `client_token` is empty if only the accessor is known; `identity_policies` are
+    /// inherited from the entity.
     pub fn shown(&self, shown: &str, ttl_s: i64, identity_policies: &[String]) -> Answer {
         let auth = Auth {
             accessor: &self.accessor,
@@ -41,7 +41,7 @@ impl Token {
             lease_duration: ttl_s,
             metadata: self.meta.as_ref(),
             mfa_requirement: (),
-            // As Vault has it: those that it was made with, also when some are gone.
+            // As in Vault: the initial number of uses, even if some are spent.
             num_uses: self.uses.max(self.uses_made),
             orphan: self.orphan,
             policies: self.policies.iter().chain(identity_policies).collect(),

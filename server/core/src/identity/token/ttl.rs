@@ -1,7 +1,7 @@
-//! How long a token lives: at birth, and at each renewal.
+//! Token TTLs at creation and renewal.
 //!
-//! As in Vault the ends are cut to whole seconds before they are compared; what a caller asks for may have a part of a
-//! second, so that `300ms` is a short life and not the default one.
+//! As in Vault, expiry times are truncated to seconds before comparison. A requested TTL may be fractional, so `300ms`
+//! is a short TTL and not the default.
 
 use keyward_model::Timestamp;
 use keyward_wire::duration;
@@ -12,30 +12,30 @@ use crate::error::Refusal;
 /// Nanoseconds in a second.
 pub const SECOND: i64 = 1_000_000_000;
 
-/// What bounds a token's life. All in nanoseconds.
+/// The limits of a token's TTL, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// What a token gets that asks for nothing.
+    /// The TTL when none is requested.
     pub default: i64,
-    /// The longest that the mount allows, counted from the token's birth; not for periodic tokens.
+    /// The mount's maximum TTL, counted from creation; not for periodic tokens.
     pub max: i64,
-    /// The longest that was set for this one token, counted from its birth; 0 for none.
+    /// The token's own maximum TTL, counted from creation; 0 for none.
     pub explicit_max: i64,
-    /// What a periodic token gets at every renewal; 0 for one that is not periodic.
+    /// The TTL of a periodic token at each renewal; 0 if not periodic.
     pub period: i64,
 }
 
-/// A life that was granted.
+/// A granted TTL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Granted {
     /// Nanoseconds from now.
     pub ttl: i64,
-    /// Said to the caller where less was granted than asked for.
+    /// The warning for the caller if the TTL was capped.
     pub warning: Option<String>,
 }
 
-/// Grants a life of `wanted` nanoseconds from `now` (0: the default) to a token born at `born`. `None` if its time is up, or no
-/// time is allowed at all: nothing more can be granted.
+/// Grants `requested` nanoseconds from `now` (0: the default) to a token created at `created_at`. Returns `None` if no
+/// time is left or allowed.
 pub fn grant(bounds: &Bounds, wanted: i64, born: Timestamp, now: Timestamp) -> Option<Granted> {
     let explicit_max = Some(bounds.explicit_max).filter(|max| *max > 0);
     let max = explicit_max.map_or(bounds.max, |explicit| explicit.min(bounds.max));
@@ -53,7 +53,7 @@ pub fn grant(bounds: &Bounds, wanted: i64, born: Timestamp, now: Timestamp) -> O
         (if wanted > 0 { wanted } else { bounds.default }, Some(max))
     };
     if let Some(end) = end {
-        // One that was born by a clock that went far ahead gets no more than a new one.
+        // A token created by a clock that was far ahead gets no more than a new one.
         let age = now.seconds().saturating_sub(born.seconds()).max(0).saturating_mul(SECOND);
         let left = end.saturating_sub(age);
         if left <= 0 {
@@ -71,34 +71,34 @@ pub fn grant(bounds: &Bounds, wanted: i64, born: Timestamp, now: Timestamp) -> O
     (ttl > 0).then_some(Granted { ttl, warning })
 }
 
-/// When a life of `ttl` nanoseconds ends. Never past `explicit_max` nanoseconds (0: none) from birth, to the nanosecond.
+/// Returns the expiry for `ttl` nanoseconds, capped exactly at `explicit_max` nanoseconds (0: no cap) from creation.
 pub fn end(ttl: i64, explicit_max: i64, born: Timestamp, now: Timestamp) -> Timestamp {
     let end = now.0.saturating_add(ttl);
     Timestamp(if explicit_max > 0 { end.min(born.0.saturating_add(explicit_max)) } else { end })
 }
 
-/// Whole seconds, cut towards zero: what is shown.
+/// Truncates to whole seconds, for display.
 pub fn seconds(nanos: i64) -> i64 {
     nanos / SECOND
 }
 
-/// Whole seconds, rounded up: what is kept of a bound, so that a part of a second does not become "no bound".
+/// Rounds up to whole seconds, for storing a limit, so that a fraction does not become "no limit".
 pub fn seconds_up(nanos: i64) -> i64 {
     nanos.saturating_add(SECOND - 1) / SECOND
 }
 
 impl Token {
-    /// Begins the token's life at `now`, with `wanted` nanoseconds if that is allowed. Only a root token may live for ever.
+    /// Starts the token's lease at `now`, with `requested` nanoseconds if allowed. Only a root token may never expire.
     ///
     /// # Errors
-    /// The mount allows no life at all.
+    /// The mount allows no positive TTL.
     pub fn begin(&mut self, bounds: &Bounds, wanted: i64, now: Timestamp) -> Result<Option<String>, Refusal> {
         (self.created, self.issued) = (now, Some(now));
         let (ttl, warning) = if bounds.period == 0 && wanted == 0 && self.is_root() {
             (bounds.explicit_max, None)
         } else {
             let granted = grant(bounds, wanted, now, now);
-            let granted = granted.ok_or(Refusal::internal("the token mount allows no life at all"))?;
+            let granted = granted.ok_or(Refusal::internal("the token mount allows no positive TTL"))?;
             (granted.ttl, granted.warning)
         };
         self.creation_ttl_s = seconds(ttl);
@@ -124,13 +124,13 @@ mod tests {
     const BORN: Timestamp = Timestamp(1_700_000_000 * SECOND + 700_000_000);
 
     #[test]
-    fn lives() {
+    fn grants_and_caps_ttls() {
         struct Case {
             name: &'static str,
             wanted: i64,
             period: i64,
             explicit_max: i64,
-            /// Seconds since birth.
+            /// Seconds since creation.
             age: i64,
             ttl: Option<i64>,
             warning: Option<&'static str>,
@@ -186,7 +186,7 @@ mod tests {
                 ..none
             },
             Case {
-                name: "born by a clock that was ahead",
+                name: "created by a clock that was ahead",
                 wanted: 2 * HOUR,
                 explicit_max: HOUR,
                 age: -400 * 86_400,
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn no_life_passes_its_own_maximum() {
+    fn expiry_never_exceeds_explicit_max_ttl() {
         let now = Timestamp(BORN.0 + HOUR - 1);
         assert_eq!(end(2 * SECOND, HOUR, BORN, now), Timestamp(BORN.0 + HOUR));
         assert_eq!(end(2 * SECOND, 0, BORN, now), Timestamp(now.0 + 2 * SECOND));
