@@ -1,7 +1,7 @@
-//! A request of the compatible face as the rest of the server sees it: decoded once, in one form.
+//! A decoded and normalised API request.
 //!
-//! The order of the checks is that of Vault's own layers, since it decides which error a client sees when several
-//! apply. Nothing here looks anything up.
+//! Checks run in the same order as in Vault, because that decides which error a client sees when several apply. This
+//! module does no lookups.
 
 pub mod error_response;
 pub mod evidence;
@@ -34,13 +34,13 @@ use crate::request::idempotency_key::CallersId;
 use crate::request::strict;
 use crate::request::upload::Upload;
 
-/// Where the node's numbers are.
+/// The path of the metrics endpoint.
 const METRICS: &str = "sys/metrics";
-/// The other name of that, the one that Prometheus looks for, and the form in which it wants them.
+/// The alias that Prometheus scrapes, and the query that selects its format.
 const SCRAPED: &str = "/metrics";
 const SCRAPED_QUERY: &str = "format=prometheus";
 
-/// Below `sys/`: of the server as a whole.
+/// Paths below `sys/` that apply to the whole server, not to a namespace.
 const ABOVE_NAMESPACES: [&str; 13] = [
     "raw",
     "generate-recovery-token",
@@ -57,19 +57,20 @@ const ABOVE_NAMESPACES: [&str; 13] = [
     "in-flight-req",
 ];
 
-/// Which of the two APIs a request speaks.
+/// The API that a request uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Face {
-    /// Vault's.
+    /// The Vault API.
     Compatible,
-    /// Our own: `/v1/secrets…`, `/v1/grants…`, `/v1/policies…`, `/v1/bulk`, `/v1/events`. Its path and query are kept as they were sent, and its body is read strictly.
+    /// The native API: `/v1/secrets…`, `/v1/grants…`, `/v1/policies…`, `/v1/bulk`, `/v1/events`. Path and query are not
+    /// normalised, and the body is parsed strictly.
     Native,
-    /// Vault's paths, asked by one of our [routers](crate::pipeline::router): refusals are problem documents.
+    /// A Vault path requested by a [router](crate::pipeline::router). Errors are problem documents.
     Translated,
 }
 
 impl Face {
-    /// What records call it.
+    /// Returns the channel name for audit records.
     pub fn channel(self) -> &'static str {
         match self {
             Self::Compatible => "vault",
@@ -78,11 +79,11 @@ impl Face {
     }
 }
 
-/// What stands after `/v1/secrets/` where a KV v2 mount called `secrets` is meant. No environment has such a name.
+/// Segments after `/v1/secrets/` that address a KV v2 mount named `secrets`. No environment has such a name.
 pub const YIELDED: [&str; 9] =
     ["data", "metadata", "detailed-metadata", "config", "delete", "undelete", "destroy", "subkeys", "aliases"];
 
-/// Whether a request target, as sent, is one of the native face. No mount can have such a name, but for `secrets`.
+/// Returns whether a raw request target belongs to the native API. No mount can have these names, except `secrets`.
 pub fn is_native(target: &str) -> bool {
     let Some(path) = target.strip_prefix("/v1/") else { return false };
     let (first, below) = path.split_once('/').map_or((path, None), |(first, below)| (first, Some(below)));
@@ -94,64 +95,64 @@ pub fn is_native(target: &str) -> bool {
     }
 }
 
-/// One request: what is asked, of what, with which parameters.
+/// A request: its operation, path and parameters.
 pub struct Request {
-    /// Which API it speaks.
+    /// The API that it uses.
     pub face: Face,
-    /// Drawn at random; the answer and the audit record carry it.
+    /// A random id, included in the response and the audit record.
     pub id: Id,
-    /// When it came in.
+    /// When it arrived.
     pub received: Timestamp,
-    /// What is asked. POST and PUT are `Update` here; whether it is `Create` is decided by the existence check.
+    /// The operation. POST and PUT are `Update` here; the existence check decides whether it is `Create`.
     pub operation: Operation,
-    /// HEAD: answer as GET, without the body.
+    /// HEAD: respond as to GET, without the body.
     pub head: bool,
-    /// Decoded path below `/v1/`, without leading slash; of a list or scan it ends in `/`. On the native face as sent.
+    /// Decoded path below `/v1/`, without a leading slash; ends in `/` for a list or scan. Raw on the native API.
     pub path: String,
-    /// The query as sent; empty for verbs whose parameters stand in the body (not so on the native face).
+    /// The raw query. On the Vault API, empty for methods whose parameters are in the body.
     pub query: String,
-    /// `list` or `scan` came in the query, and has done its work there.
+    /// The query flag, `list` or `scan`, that selected the operation. It is not a parameter.
     flagged: Option<&'static str>,
     /// The body, not parsed. Empty where the verb has none.
     pub body: Bytes,
-    /// The body instead, where it may have any size.
+    /// The streamed body, for endpoints without a size limit.
     pub upload: Option<Box<Upload>>,
     /// The body is a form, not JSON.
     pub form: bool,
-    /// What a JSON body may ask of us.
+    /// Limits for a JSON body.
     pub json: Limits,
     /// Headers as received.
     pub headers: HeaderMap,
-    /// What it shows of its sender beside a token.
+    /// The inputs for DPoP verification.
     pub evidence: Option<Rc<Evidence>>,
     /// The client certificate of its connection.
     pub certificate: Option<Rc<ClientCertificate>>,
-    /// The verb that the client sent, where a router asks.
+    /// The client's original method, if a router made this request.
     pub via: Option<Method>,
-    /// Where it came from.
+    /// The client's address.
     pub source: IpAddr,
     /// `X-Vault-Wrap-TTL`, if it asks for wrapping.
     pub wrap_ttl: Option<Duration>,
-    /// `Idempotency-Key`, if it came: the caller's own id of a write.
+    /// The `Idempotency-Key` header.
     pub callers_id: Option<CallersId>,
     /// Whether it presents a grant.
     pub presents_grant: bool,
-    /// What the body takes of the memory for bodies.
+    /// The body's reservation in the memory budget for bodies.
     _room: Option<Room>,
 }
 
-/// What the first look at a request says.
+/// An early response, decided from the method and target alone.
 #[derive(Debug)]
 pub enum Early {
     /// A path with unprintable characters: 400 without body.
     Unprintable,
-    /// A target with a broken escape: no HTTP request.
+    /// A malformed percent escape: not a valid HTTP request.
     Broken,
     /// Not below `/v1/`: 404 without text.
     Elsewhere,
-    /// The path is written in a roundabout way: go there.
+    /// The path is not canonical: redirect to this one.
     Redirect(String),
-    /// Refused with a text.
+    /// An error response.
     Refused(Refusal),
 }
 
@@ -175,10 +176,10 @@ pub struct Head {
 }
 
 impl Head {
-    /// Reads method and target.
+    /// Parses the method and target.
     ///
     /// # Errors
-    /// [`Early`], in the order of Vault's layers.
+    /// [`EarlyResponse`], in the order of Vault's checks.
     pub fn read(method: &Method, uri: &Uri) -> Result<Self, Early> {
         let raw = uri.path();
         if is_native(raw) {
@@ -199,7 +200,7 @@ impl Head {
         let below = match decoded.strip_prefix("/v1/") {
             Some(below) => below,
             None if scraped => METRICS,
-            // An address that ends with a slash, and a path that begins with one.
+            // A client joined an address that ends with a slash to a path that starts with one.
             None => {
                 return Err(cleaned(raw).filter(|path| path.starts_with("/v1/")).map_or(Early::Elsewhere, redirect));
             }
@@ -246,12 +247,12 @@ impl Head {
         Ok(Self { face: Face::Compatible, operation, head, path, query, flagged, has_body, patch, json })
     }
 
-    /// The native face has no lists in queries, no redirects and no second spelling: path and query go on as sent.
+    /// The native API has no list flags, redirects or normalisation: path and query are passed on unchanged.
     fn read_native(method: &Method, uri: &Uri) -> Result<Self, Early> {
         let (operation, has_body) = match method.as_str() {
             "GET" | "HEAD" => (Operation::Read, false),
             "POST" => (Operation::Update, true),
-            // What replaces one property of a secret.
+            // Replaces one property of a secret.
             "PUT" if is_property(uri.path()) => (Operation::Update, true),
             "DELETE" => (Operation::Delete, false),
             _ => return Err(Refusal::UnknownVerb.into()),
@@ -269,10 +270,10 @@ impl Head {
         })
     }
 
-    /// A request for a router, which knows its own paths.
+    /// Parses a request for a router, which interprets the path itself.
     ///
     /// # Errors
-    /// A verb that nobody knows.
+    /// The method is unknown.
     pub fn routed(method: &Method, uri: &Uri) -> Result<Self, Early> {
         let (operation, has_body) = match method.as_str() {
             "GET" | "HEAD" => (Operation::Read, false),
@@ -294,7 +295,7 @@ impl Head {
         })
     }
 
-    /// With so many texts at most in a JSON body.
+    /// Sets the limit on strings in a JSON body.
     pub fn with_strings_max(mut self, strings_max: u64) -> Self {
         self.json.strings_max = strings_max;
         self
@@ -305,15 +306,15 @@ impl Head {
         &self.path
     }
 
-    /// What is asked.
+    /// Returns the operation.
     pub fn operation(&self) -> Operation {
         self.operation
     }
 
-    /// Puts head, headers and body together, checking both as far as Vault does before it looks at the token.
+    /// Builds the request, with the checks that Vault makes before it looks at the token.
     ///
     /// # Errors
-    /// A refusal in the order: namespace, content type of a patch, body, headers, relative path.
+    /// The first error in this order: namespace, content type of a patch, body, headers, relative path.
     pub fn with_body(
         self,
         id: Id,
@@ -354,7 +355,7 @@ impl Head {
             _room: None,
         };
         if let Err(refusal) = request.read_headers() {
-            // What is wrong with the body is told first.
+            // Errors in the body are reported first.
             return Err(request.parameters().err().unwrap_or(refusal));
         }
         let is_relative = request.path.split('/').any(|segment| segment == "." || segment == "..");
@@ -368,7 +369,7 @@ impl Head {
 /// Without path and query, since some clients put tokens there.
 impl std::fmt::Debug for Head {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Head").field("face", &self.face).field("operation", &self.operation).finish_non_exhaustive()
+        f.debug_struct("Head").field("api", &self.face).field("operation", &self.operation).finish_non_exhaustive()
     }
 }
 
@@ -377,7 +378,7 @@ impl std::fmt::Debug for Request {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Request")
             .field("id", &self.id)
-            .field("face", &self.face)
+            .field("api", &self.face)
             .field("operation", &self.operation)
             .finish_non_exhaustive()
     }
@@ -399,24 +400,24 @@ pub fn token(headers: &HeaderMap) -> Option<&str> {
     token.map(str::trim).filter(|token| !token.is_empty())
 }
 
-/// The token in the value of an `Authorization` field that says that a proof of the sender's key comes with it.
+/// Returns the token of an `Authorization` value with the `DPoP` scheme.
 pub(crate) fn proven_token(value: &str) -> Option<&str> {
     let (scheme, token) = value.split_once(' ')?;
     scheme.eq_ignore_ascii_case("DPoP").then_some(token)
 }
 
 impl Request {
-    /// Keeps the room of the body for as long as the request.
+    /// Holds the body's memory reservation for the lifetime of the request.
     pub fn in_room(self, room: Room) -> Self {
         Self { _room: Some(room), ..self }
     }
 
-    /// With a body that its endpoint reads, and with its parameters in `query`.
+    /// Attaches a streamed body; the parameters are then in `query`.
     pub fn uploading(self, upload: Upload, query: &str) -> Self {
         Self { upload: Some(Box::new(upload)), query: query.to_owned(), form: false, ..self }
     }
 
-    /// Asked by a router, to which the client sent this verb.
+    /// Marks the request as made by a router, which received the method `via`.
     pub fn through(self, via: Method) -> Self {
         let face = if self.face == Face::Compatible { Face::Translated } else { self.face };
         Self { face, via: Some(via), ..self }
@@ -432,7 +433,7 @@ impl Request {
         Ok(())
     }
 
-    /// The same request without its body, for what goes on after it was answered.
+    /// Clones the request without its body, for work that continues after the response.
     pub fn without_body(&self) -> Self {
         Self {
             path: self.path.clone(),
@@ -492,20 +493,20 @@ fn is_property(path: &str) -> bool {
     matches!(below, Some((_, "owner" | "classification")))
 }
 
-/// Whether a `%` is not followed by two hexadecimal digits. Taken as it is, it would be a second spelling of another path.
+/// Returns whether a `%` is not followed by two hex digits. Accepting it would give another path a second spelling.
 fn has_broken_escape(raw: &str) -> bool {
     raw.split('%')
         .skip(1)
         .any(|rest| !rest.as_bytes().get(..2).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit)))
 }
 
-/// Status of this node, which a `GET` reads also where its query asks for a list.
+/// Returns whether this is a node status path, where `GET` is a read even if the query asks for a list.
 fn is_status(path: &str) -> bool {
     matches!(path, "sys/health" | "sys/seal-status" | "sys/leader")
 }
 
-/// The cleaned form of a raw path that has empty, `.` or `..` segments, or is a folder's without its slash; `None` if it is
-/// clean as it stands.
+/// Returns the canonical form of a path that has empty, `.` or `..` segments, or is a folder without its slash; `None`
+/// if it is already canonical.
 fn cleaned(raw: &str) -> Option<String> {
     if matches!(raw, "/v1/sys" | "/v1/sys/audit-hash" | "/v1/sys/config/state" | "/v1/sys/pprof") {
         return Some(format!("{raw}/"));
@@ -571,7 +572,7 @@ pub(super) fn namespace(headers: &HeaderMap) -> Option<&str> {
     headers.get("x-vault-namespace").map(|name| name.to_str().unwrap_or("?")).filter(|name| !name.is_empty())
 }
 
-/// Whether nobody may name a namespace there, not even the root.
+/// Returns whether the path rejects any namespace header, even the root's.
 fn is_above_namespaces(path: &str) -> bool {
     let first = path.strip_prefix("sys/").map(|rest| rest.split('/').next().unwrap_or_default());
     first.is_some_and(|first| ABOVE_NAMESPACES.contains(&first))
@@ -595,14 +596,14 @@ fn check_mfa(headers: &HeaderMap) -> Result<(), Refusal> {
 fn callers_id(headers: &HeaderMap) -> Result<Option<CallersId>, Refusal> {
     let mut values = headers.get_all("idempotency-key").iter();
     let Some(value) = values.next() else { return Ok(None) };
-    // Two of them would be two names for one thing.
+    // Two keys would be ambiguous, so they are rejected.
     CallersId::read(if values.next().is_some() { b"" } else { value.as_bytes() }).map(Some)
 }
 
 /// The header that presents a grant.
 pub const GRANT_HEADER: &str = "keyward-grant";
 
-/// An answer that may have to wait for something.
+/// A boxed future of a response.
 pub type Reply<'a, T = Answer> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + 'a>>;
 
 #[cfg(test)]
@@ -635,7 +636,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_have_one_form() {
+    fn normalises_paths() {
         assert_eq!(head("GET", "/v1/a%2Fb/c%20d").unwrap().path, "a/b/c d");
         for elsewhere in ["/v2/a", "/", "//", "//v2/a", "//host/v1/a", "/metrics/", "/metrics/a", "/v1metrics"] {
             assert!(matches!(head("GET", elsewhere), Err(Early::Elsewhere)), "{elsewhere}");
@@ -668,7 +669,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_escape_is_no_path() {
+    fn rejects_malformed_escapes() {
         for target in ["/v1/a%", "/v1/a%2", "/v1/a%zz", "/v1/%%41", "/v1/a%2\u{20}"] {
             let Ok(target) = target.parse() else { continue };
             assert!(matches!(Head::read(&Method::GET, &target), Err(Early::Broken)), "{target}");
@@ -677,7 +678,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_name_namespaces_and_factors() {
+    fn validates_namespace_and_mfa_headers() {
         let with = |target: &str, name: &'static str, value: &'static str| {
             let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
             let source = IpAddr::from([127, 0, 0, 1]);

@@ -25,26 +25,26 @@ use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
-/// The opened control tables: small, read by every request, replaced as a whole when one of their rows changes.
+/// The decrypted control tables: small, read by every request, and replaced as a whole when a row changes.
 #[derive(Debug)]
 pub struct Tables {
     /// All mounts.
     pub mounts: Arc<MountTable>,
     /// All policies by name.
     pub policies: Arc<HashMap<String, Arc<Policy>>>,
-    /// The rules in force.
+    /// The active rules.
     pub rules: Arc<Active>,
     /// The rate-limit quotas.
     pub quotas: Arc<Quotas>,
-    /// Whether anything but ACL policies has a say about secrets.
+    /// Whether anything besides ACL policies controls access to secrets.
     pub guarded: bool,
-    /// The generation of the mounts that these are.
+    /// The generation at which the mounts were loaded.
     pub mounts_generation: u64,
     /// The format of the data that is in use.
     pub format: u32,
-    /// The generation of the policies that these are.
+    /// The generation at which the policies were loaded.
     pub policies_generation: u64,
-    /// The generation of the rules that these are.
+    /// The generation at which the rules were loaded.
     pub rules_generation: u64,
     tenants_generation: u64,
 }
@@ -89,7 +89,7 @@ impl Worker {
             return Ok(tables);
         }
         let keyring = app.barrier.keyring()?;
-        // The generations are read first: a change that comes in between makes these tables old, never wrongly new.
+        // Read the generations first: a concurrent change then makes these tables stale, never wrongly current.
         let (mounts_generation, policies_generation) = (generations.of(Table::Mounts), generations.of(Table::Policies));
         let (rules_generation, tenants_generation) =
             (generations.of(Table::PolicySets), generations.of(Table::Tenants));

@@ -1,4 +1,4 @@
-//! Refusals as answers: in the words of Vault, or as a problem document (RFC 9457) on the native face.
+//! Error responses: in Vault's format, or as a problem document (RFC 9457) on the native API.
 
 use http::{HeaderName, HeaderValue, header};
 use keyward_dpop::ALGORITHMS;
@@ -15,10 +15,10 @@ use crate::error::UNKNOWN;
 use crate::request::Face;
 use crate::request::Request;
 
-/// Seconds after which a refused request may be sent again, where the refusal does not say.
+/// The `Retry-After` seconds for errors that do not specify any.
 const RETRY_AFTER_S: u64 = 1;
 
-/// A refusal in the form of the face that the request came through.
+/// Renders an error in the format of the request's API.
 pub fn render(request: &Request, refusal: &Refusal) -> Answer {
     if request.face != Face::Compatible {
         return problem(request.id, request.token().is_some(), refusal);
@@ -26,18 +26,18 @@ pub fn render(request: &Request, refusal: &Refusal) -> Answer {
     plain(&if request.token().is_some() { refusal.parts_with_token() } else { refusal.parts() })
 }
 
-/// A refusal of Vault's face.
+/// Renders an error for the Vault API.
 pub fn plain(parts: &Parts) -> Answer {
     let answer = match &parts.body {
         Some(body) => Answer::bare(parts.status, body),
         None => Answer::empty(parts.status),
     };
-    // Only who proves to hold a key is refused with a 401 on this face.
+    // On this API, only requests with a proof of possession get a 401.
     Answer { retry_after_s: parts.retry_after, headers: challenges(parts.status, parts.code, true), ..answer }
 }
 
-/// The document for a refusal: constants, the request's id, and nothing of what was sent or stored. `presented` says
-/// whether the request brought a token.
+/// Renders a problem document: constants and the request id, never request or stored data. `presented` is whether the
+/// request had a token.
 pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
     let problem = match refusal {
         Refusal::Unauthenticated if !presented => Problem::UNAUTHENTICATED,
@@ -65,7 +65,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
             };
             body["errors"] = items.iter().map(error).collect();
         }
-        // Constants of the server; among them that it is not known whether a write was done.
+        // Constant server messages, including the one for an unknown outcome.
         Refusal::Unavailable(text) => body["detail"] = json!(text),
         Refusal::OutcomeUnknown => body["detail"] = json!(UNKNOWN),
         _ => {}
@@ -83,7 +83,7 @@ pub fn problem(request: Id, presented: bool, refusal: &Refusal) -> Answer {
     Answer { retry_after_s, headers, ..Answer::new(problem.status, Form::Problem(text)) }
 }
 
-/// What somebody who was refused for want of authentication can try, in a field for each scheme (RFC 9110, section 11.6.1).
+/// Returns the `WWW-Authenticate` headers of a 401, one per scheme (RFC 9110, section 11.6.1).
 fn challenges(status: u16, code: &str, presented: bool) -> Vec<(HeaderName, HeaderValue)> {
     if status != 401 {
         return Vec::new();
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_401_says_what_to_authenticate_with() {
+    fn unauthorized_response_lists_auth_schemes() {
         const ALGS: &str = "algs=\"ES256 ES384 Ed25519 EdDSA PS256\"";
         for (problem, presented, schemes) in [
             (Problem::UNAUTHENTICATED, false, vec!["Bearer".to_owned(), format!("DPoP {ALGS}")]),

@@ -9,22 +9,22 @@ use keyward_policy::grant::Grant;
 
 use crate::error::Refusal;
 use crate::request::proven_token;
-/// The field that a proof comes in.
+/// The header that carries a proof.
 pub(crate) const PROOF: HeaderName = HeaderName::from_static("dpop");
 
-/// What a request shows for a proof, and what came of it. Few requests have any.
+/// The DPoP inputs of a request and their verification result. Absent on most requests.
 pub struct Evidence {
     pub(crate) method: Method,
-    /// Where the client sent the request. `None`: to a name that is not this server's.
+    /// The request URL; `None` if its host is not one of this server's names.
     pub(crate) address: Option<Url>,
-    /// A request may be looked at more than once, and its proof is taken once.
+    /// Cached, because a request may be checked repeatedly but its proof is accepted only once.
     pub(crate) outcome: OnceCell<Result<Sender, Refusal>>,
-    /// What the answer gives for the next proofs.
+    /// The nonce to return for the next proofs.
     pub(crate) next_nonce: OnceCell<String>,
 }
 
 impl Evidence {
-    /// Of a request with a proof, or with a token that needs one. `address` says where the client sent it.
+    /// Returns the inputs if the request has a proof or a `DPoP` token. `address` returns the request URL.
     pub fn find(method: &Method, headers: &HeaderMap, address: impl FnOnce() -> Option<Url>) -> Option<Rc<Self>> {
         if !headers.contains_key(PROOF) && !authorizations(headers).any(|token| token.is_some()) {
             return None;
@@ -33,31 +33,31 @@ impl Evidence {
         Some(Rc::new(Self { method: method.clone(), address: address(), outcome, next_nonce }))
     }
 
-    /// Where the client sent the request, for another node that is to judge the proof.
+    /// Returns the request URL, for another node that will verify the proof.
     pub fn address(&self) -> Option<&Url> {
         self.address.as_ref()
     }
 }
 
-/// Each `Authorization` field: the token in it, if it says that a proof comes with it.
+/// Yields an item per `Authorization` header: its token, if the scheme is `DPoP`.
 pub(crate) fn authorizations(headers: &HeaderMap) -> impl Iterator<Item = Option<&str>> {
     headers.get_all(header::AUTHORIZATION).iter().map(|value| value.to_str().ok().and_then(proven_token))
 }
 
-/// What the sender of a request proved beside its token.
+/// The proof of possession that accompanied a request's token.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub enum Sender {
-    /// Nothing.
+    /// No proof.
     #[default]
     Unbound,
-    /// That it holds the key with this thumbprint. A proof takes precedence over a certificate.
+    /// A DPoP key with this thumbprint. Takes precedence over a certificate.
     Key(Box<str>),
-    /// That it holds the key of the certificate with this thumbprint, whoever issued it.
+    /// A client certificate with this thumbprint, from any issuer.
     Certificate(Box<str>),
 }
 
 impl Sender {
-    /// As rules see it.
+    /// Returns the kind of proof, for rules.
     pub fn proof(&self) -> keyward_cedar::Sender {
         match self {
             Self::Unbound => keyward_cedar::Sender::Unbound,
@@ -76,8 +76,8 @@ impl Sender {
         if let Self::Certificate(x5t) = self { Some(x5t) } else { None }
     }
 
-    /// Whether it proved what `grant` is bound to. A certificate does not hinder the use of an unbound grant: clients present
-    /// theirs on every connection.
+    /// Returns whether the sender satisfies the binding of `grant`. A certificate does not prevent use of an unbound
+    /// grant, since clients present theirs on every connection.
     pub fn fits(&self, grant: &Grant) -> bool {
         grant.jkt.as_deref() == self.jkt() && grant.x5t.as_deref().is_none_or(|bound| self.x5t() == Some(bound))
     }

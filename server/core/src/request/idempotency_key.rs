@@ -3,15 +3,15 @@
 use sha2::Digest as _;
 
 use crate::error::Refusal;
-/// Bytes of a caller's id.
+/// Longest key, in bytes.
 const ID_BYTES_MAX: usize = 128;
 
-/// The caller's id of a request: 1 to 128 visible characters of ASCII.
+/// A caller-chosen request id of 1 to 128 visible ASCII characters.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CallersId(pub(crate) Box<str>);
 
 impl CallersId {
-    /// Reads the field of a request.
+    /// Parses the header value.
     ///
     /// # Errors
     /// It is empty, too long, or holds something else than visible ASCII.
@@ -23,9 +23,9 @@ impl CallersId {
     }
 }
 
-/// Without the id: it says which answer may be asked for.
+/// Omits the key, which gives access to a stored response.
 impl std::fmt::Debug for CallersId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CallersId").finish_non_exhaustive()
+        f.debug_struct("IdempotencyKey").finish_non_exhaustive()
     }
 }

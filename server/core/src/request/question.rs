@@ -1,4 +1,4 @@
-//! What a request asks to do with a secret, in the terms that policies and rules decide on.
+//! An access to a secret, in the terms that policies and rules evaluate.
 
 use std::borrow::Cow;
 
@@ -6,30 +6,30 @@ use keyward_cedar::{Action, Sender};
 use keyward_model::secret_uri::Selector;
 use keyward_policy::{Operation, Parameters};
 use serde_json::{Value, json};
-/// What a caller wants to do with a secret.
+/// A requested access to a secret.
 #[derive(Clone, Debug)]
 pub struct Question<'a> {
-    /// What is to be done.
+    /// The action.
     pub action: Action,
-    /// The scheme that the caller names; `None` for the mount's own. Another one than that names nothing.
+    /// The scheme given by the caller; `None` for the mount's own. Any other scheme matches no secret.
     pub scheme: Option<Cow<'a, str>>,
     /// The mount's path without a slash at its end.
     pub mount: Cow<'a, str>,
-    /// The path below it as the store has it. That of a folder ends with a slash; the mount itself has an empty one.
+    /// The stored path below the mount. A folder ends with a slash; the mount itself is empty.
     pub path: Cow<'a, str>,
     /// One entry of the value; `None` for all.
     pub key: Option<Cow<'a, str>>,
     /// Which version; `None` for the current one.
     pub selector: Option<Selector>,
-    /// What for.
+    /// The stated purpose.
     pub purpose: Option<&'a str>,
     /// What the sender proved on this request.
     pub sender: Sender,
-    /// The path and the operation of Vault's API that mean the same: ACL policies decide about those.
+    /// The equivalent operation and path of the Vault API, which ACL policies evaluate.
     pub acl: (Operation, Cow<'a, str>),
 }
 
-/// The parameters that say which version is meant, as they are on Vault's paths.
+/// The version selector, as parameters of the Vault API.
 impl Parameters for Question<'_> {
     fn each(&self, visit: &mut dyn FnMut(&str, &Value) -> bool) {
         match &self.selector {
@@ -40,17 +40,17 @@ impl Parameters for Question<'_> {
     }
 }
 
-/// A value that a request reads: what rules look at, and what a grant must be for.
+/// The value that a request reads. Rules evaluate it, and a grant must match it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wanted<'a> {
     /// Its canonical URI, with key and selector.
     pub uri: Cow<'a, str>,
-    /// What for, if that is said.
+    /// The stated purpose, if any.
     pub purpose: Option<&'a str>,
     /// One entry, by the name that it has in the value; `None` for all.
     pub key: Option<&'a str>,
-    /// The version, where its number is named.
+    /// The version, if selected by number.
     pub version: Option<u64>,
-    /// Else the alias that names it: `current` where nothing does.
+    /// Otherwise the alias that selects it; `current` by default.
     pub alias: Option<&'a str>,
 }

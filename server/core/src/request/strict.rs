@@ -1,4 +1,4 @@
-//! The strict reading of a JSON body, for every face but Vault's.
+//! Strict parsing of JSON bodies, for every API except Vault's.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +11,20 @@ use crate::request::Request;
 
 /// The largest body, in bytes.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// Arrays and objects inside each other.
+/// Deepest nesting of arrays and objects.
 const DEPTH_MAX: usize = 32;
-/// The greatest number that JSON carries to every reader as it is: 2^53 - 1.
+/// The largest integer that all JSON parsers represent exactly: 2^53 - 1.
 const NUMBER_MAX: f64 = 9_007_199_254_740_991.0;
 
-/// Checks and reads the body of a request of this face. `None`: there is none.
+/// Validates and parses the request body; `None` if it is empty.
 ///
 /// # Errors
-/// Wrapping is asked for, which this face does not do; too large; not JSON of the strict kind.
+/// Response wrapping was requested, which this API does not support, or the body is too large or not strict JSON.
 pub(super) fn body(request: &Request) -> Result<Option<Object<'_>>, Refusal> {
     if request.wrap_ttl.is_some() {
         return Err(Refusal::explained(
             Problem::INVALID_FIELD,
-            "answers of this API cannot be wrapped: read through the mount's own path to wrap",
+            "responses of this API cannot be wrapped: read through the mount's own path to wrap",
         ));
     }
     if request.body.is_empty() {
@@ -41,7 +41,7 @@ pub(super) fn body(request: &Request) -> Result<Option<Object<'_>>, Refusal> {
     strict(&request.body, &request.json).map(Some).map_err(Refusal::Problem)
 }
 
-/// One object and nothing after it: UTF-8, every name once, no deeper than 32, numbers that every reader understands.
+/// Parses exactly one object: UTF-8, no duplicate keys, depth at most 32, numbers within [`NUMBER_MAX`].
 fn strict<'a>(body: &'a [u8], limits: &Limits) -> Result<Object<'a>, Problem> {
     if std::str::from_utf8(body).is_err() {
         return Err(Problem::MALFORMED_JSON);
@@ -56,7 +56,7 @@ fn strict<'a>(body: &'a [u8], limits: &Limits) -> Result<Object<'a>, Problem> {
     Ok(object)
 }
 
-/// The depth is bounded by then, so recursion is, too.
+/// The depth is already limited, so the recursion is bounded.
 fn check(tape: &Tape<'_>, node: NodeId) -> Result<(), Problem> {
     match tape.kind(node) {
         Kind::Object => {
@@ -71,7 +71,7 @@ fn check(tape: &Tape<'_>, node: NodeId) -> Result<(), Problem> {
             Ok(())
         }
         Kind::Array => tape.items(node).try_for_each(|item| check(tape, item)),
-        // A lone surrogate stands for no text: it would be stored as something else than was sent.
+        // A lone surrogate is not valid text: the stored value would differ from the one sent.
         Kind::String if tape.text(node).contains(&b'\\') => match serde_json::from_slice::<String>(tape.text(node)) {
             Ok(_) => Ok(()),
             Err(_) => Err(Problem::MALFORMED_JSON),
@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_taken_is_json(body in "[{}\\[\\]\":,a\\\\u0-9 ]{0,24}") {
+        fn accepted_bodies_are_valid_json(body in "[{}\\[\\]\":,a\\\\u0-9 ]{0,24}") {
             if strict(body.as_bytes(), &Limits::DEFAULT).is_ok() {
                 prop_assert!(serde_json::from_str::<serde_json::Value>(&body).is_ok());
             }

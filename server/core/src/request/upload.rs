@@ -13,18 +13,18 @@ use tokio::time::timeout;
 
 use crate::error::Refusal;
 
-/// The paths that take one. Their parameters are in the query.
+/// The paths that accept an upload. Their parameters are in the query.
 const PATHS: [&str; 4] = [
     "/v1/sys/restore",
     "/v1/sys/restore/secrets",
     "/v1/sys/storage/raft/snapshot",
     "/v1/sys/storage/raft/snapshot-force",
 ];
-/// How long the sender may send nothing.
+/// Idle timeout of an upload.
 const STALL_MAX: Duration = Duration::from_secs(60);
-/// How long the rest of a refused body is discarded. Most clients read the answer only after they have sent everything.
+/// How long the rest of a rejected body is drained. Most clients read the response only after sending everything.
 const DISCARD_MAX: Duration = Duration::from_secs(30);
-/// Pieces between the connection and the thread that reads.
+/// Chunks queued between the connection and the reading thread.
 const PIECES_MAX: usize = 16;
 
 /// A body that is still on its connection.
@@ -46,10 +46,10 @@ impl Upload {
         self.0.take()
     }
 
-    /// Lets `work` read the body on a thread that may block.
+    /// Runs `work` on a blocking thread to read the body.
     ///
     /// # Errors
-    /// What `work` returns; the body was already sent to a node that turned out not to lead.
+    /// The error of `work`, or the body was already forwarded to a node that was not the leader.
     pub async fn read<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut dyn Read) -> Result<T, Refusal> + Send + 'static,

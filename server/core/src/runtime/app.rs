@@ -41,9 +41,9 @@ use crate::runtime::state::{NodeState, NodeStates};
 
 /// The state that all workers share. A feature adds no field here: it implements [`NodeState`].
 pub struct App {
-    /// Sealed reads and writes.
+    /// Encrypted reads and writes.
     pub barrier: Arc<Barrier>,
-    /// This node among its peers.
+    /// This node's view of the cluster.
     pub cluster: Arc<Cluster>,
     /// Recent changes, for watchers.
     pub events: Arc<Events>,
@@ -54,19 +54,19 @@ pub struct App {
     pub store: Store,
     /// When the node started.
     pub started: Timestamp,
-    /// One rotation of the keyring at a time.
+    /// Serialises keyring rotations.
     pub rotating: tokio::sync::Mutex<()>,
     /// Limits before parsing.
     pub gate: Gate,
-    /// What goes between the nodes, counted.
+    /// Counters of traffic between nodes.
     pub traffic: Traffic,
-    /// What rules said, counted.
+    /// Counters of rule decisions.
     pub decisions: Decisions,
-    /// How often data of this node turned out to be damaged. Once it did, the node leaves the lead to others.
+    /// Counts integrity errors in this node's data. After the first, the node gives up leadership.
     pub damage: Count,
     /// TLS of the API, or `None` for plain HTTP.
     pub tls: Option<Acceptor>,
-    /// The plain stream of the audit, where one is wanted.
+    /// The plain audit stream, if configured.
     pub audit_stream: Option<AuditStream>,
     journal: Arc<Journal>,
     outcomes: Arc<Outcomes>,
@@ -74,7 +74,7 @@ pub struct App {
 }
 
 impl App {
-    /// Puts the shared parts together.
+    /// Assembles the shared state.
     pub fn new(barrier: Arc<Barrier>, cluster: Arc<Cluster>, observed: Observed, config: Config, store: Store) -> Self {
         let (started, gate) = (barrier.now(), Gate::new(&config.limits));
         let Observed { states, events, outcomes } = observed;
@@ -109,12 +109,12 @@ impl App {
         self.states.get_or_insert_with(|| state);
     }
 
-    /// With a plain stream of the audit.
+    /// Sets the plain audit stream.
     pub fn with_audit_stream(self, audit_stream: Option<AuditStream>) -> Self {
         Self { audit_stream, ..self }
     }
 
-    /// With TLS on the API.
+    /// Sets the TLS acceptor of the API.
     pub fn with_tls(self, tls: Option<Acceptor>) -> Self {
         Self { tls, ..self }
     }
@@ -129,12 +129,12 @@ impl App {
         &self.journal
     }
 
-    /// The public key of the audit trail, in hex: what a verifier is given.
+    /// Returns the audit's public verification key, in hex.
     pub fn audit_key(&self) -> String {
         hex::encode(self.journal.public_key())
     }
 
-    /// Where clients reach this node.
+    /// Returns the API address of this node.
     pub fn address(&self) -> String {
         if let Some(address) = &self.config.cluster.api_address {
             return address.clone();
@@ -143,7 +143,8 @@ impl App {
         format!("{}://{}", if plain { "http" } else { "https" }, self.config.listen.address)
     }
 
-    /// Whether audit records can be written. Asked before a write is proposed: its outcome has to be recorded, too.
+    /// Checks that audit records can be written. Called before a write is proposed, since its outcome must be recorded
+    /// too.
     ///
     /// # Errors
     /// [`Refusal::AuditUnavailable`].
@@ -151,23 +152,23 @@ impl App {
         if self.outcomes.is_late() { Err(Refusal::AuditUnavailable) } else { Ok(()) }
     }
 
-    /// Tries to write the records that wait for the audit file. False if they go on waiting.
+    /// Retries pending audit records. Returns `false` if some are still pending.
     pub fn catch_up_audit(&self) -> bool {
         self.outcomes.flush()
     }
 
-    /// Whether records of writes wait for the audit file. Only looks.
+    /// Returns whether audit records of writes are pending, without retrying them.
     pub fn audit_is_late(&self) -> bool {
         self.outcomes.is_late()
     }
 
-    /// The state of this node stays as it is until this is dropped.
+    /// Blocks changes to this node's state until the guard is dropped.
     #[doc(hidden)]
     pub fn hold_state(&self) -> impl Drop {
         self.outcomes.hold()
     }
 
-    /// Counts a refusal if data of this node is the reason that is not what it wrote.
+    /// Counts the error if it is an integrity error in this node's data.
     pub fn note_damage(&self, refusal: &Refusal) {
         if !matches!(refusal, Refusal::Integrity(_)) {
             return;
@@ -181,12 +182,12 @@ impl App {
         self.damage.note();
     }
 
-    /// The node must stop, for this reason.
+    /// Stops the node with this reason.
     pub fn fail(&self, why: &str) {
         self.failure.stop(why);
     }
 
-    /// Takes keys and opened copies away.
+    /// Seals the node, dropping its keys and decrypted caches.
     pub fn seal(&self) {
         self.barrier.seal();
         self.events.clear();

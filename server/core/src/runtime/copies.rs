@@ -1,20 +1,20 @@
-//! Opened copies of rows whose keys are hashes. A copy leaves when its row changes.
+//! A cache of decrypted rows whose keys are hashes. An entry is evicted when its row changes.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Most copies that are kept.
+/// Most entries in the cache.
 const COPIES_MAX: usize = 65_536;
 
-/// Opened copies by the key of their row.
+/// Decrypted rows by key.
 #[derive(Debug)]
 pub struct Copies<T>(RwLock<Cache<T>>);
 
 #[derive(Debug)]
 struct Cache<T> {
     by_key: HashMap<[u8; 32], Arc<T>, BuildPrefix>,
-    /// Grows with every change of any of the rows: a copy that was read before is not put in after.
+    /// Incremented on every row change, so that a value read before the change is not inserted after it.
     generation: u64,
 }
 
@@ -25,8 +25,7 @@ impl<T> Default for Copies<T> {
 }
 
 impl<T> Copies<T> {
-    /// The copy, if there is one, and the generation of the rows: to be handed to [`Copies::put`] with a copy whose row is read
-    /// after this.
+    /// Returns the cached value, if any, and the generation to pass to [`RowCache::put`] after reading the row.
     pub fn get(&self, key: &[u8; 32]) -> (Option<Arc<T>>, u64) {
         let cache = self.read();
         (cache.by_key.get(key).cloned(), cache.generation)
@@ -37,7 +36,7 @@ impl<T> Copies<T> {
         self.read().generation
     }
 
-    /// Keeps a copy, unless any row changed since `generation`.
+    /// Inserts a value, unless any row changed since `generation`.
     pub fn put(&self, key: [u8; 32], copy: Arc<T>, generation: u64) {
         let mut cache = self.write();
         if cache.generation == generation {
@@ -48,7 +47,7 @@ impl<T> Copies<T> {
         }
     }
 
-    /// Drops the copy of a row that changed.
+    /// Evicts a changed row.
     pub fn forget(&self, key: &[u8]) {
         let mut cache = self.write();
         cache.generation += 1;
@@ -57,7 +56,7 @@ impl<T> Copies<T> {
         }
     }
 
-    /// Drops all copies.
+    /// Evicts all rows.
     pub fn clear(&self) {
         let mut cache = self.write();
         cache.generation += 1;
@@ -73,7 +72,7 @@ impl<T> Copies<T> {
     }
 }
 
-/// The first bytes of a key are the hash: the key is one already.
+/// Uses the first bytes of a key as its hash, since keys are already hashes.
 #[derive(Debug, Default, Clone)]
 struct BuildPrefix;
 
@@ -106,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_that_is_older_than_its_row_is_not_kept() {
+    fn stale_value_is_not_cached() {
         let copies = Copies::default();
         let (key, generation) = ([7; 32], copies.generation());
         copies.put(key, Arc::new(1), generation);

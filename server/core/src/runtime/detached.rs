@@ -1,7 +1,7 @@
-//! What a request began is done, whoever hangs up.
+//! Lets writes finish even if the client disconnects.
 //!
-//! A connection's future is dropped with its client. What may change something goes on then, in a task of its own on the
-//! same thread, and a worker that is told to stop waits for it.
+//! A disconnect drops the connection's future. Work that may change state then continues in its own task on the same
+//! thread, and a stopping worker waits for it.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -10,18 +10,18 @@ use std::task::{Context, Poll};
 
 use tokio::sync::Notify;
 
-/// The requests of one thread that go on to their end, whether or not somebody waits for their answer.
+/// Tracks the requests of one thread that run to completion even if their client disconnects.
 #[derive(Debug, Default)]
 pub struct Begun {
     under_way: Cell<usize>,
     ended: Notify,
 }
 
-/// One of them. Dropped with its work.
+/// Counts one tracked request until it is dropped.
 struct UnderWay(Rc<Begun>);
 
-/// Work that somebody waits for. WHY: not a task from the start. Hardly a client hangs up, and a task costs more than waiting
-/// for the work itself.
+/// A future that is spawned as a task if dropped early. It is not spawned up front, because disconnects are rare and a
+/// task costs more than polling inline.
 #[must_use = "it begins when it is awaited, or dropped"]
 pub struct Work<T: 'static>(Option<Pin<Box<dyn Future<Output = T>>>>);
 
@@ -29,7 +29,7 @@ impl<T> Future for Work<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        // Whoever polls what has ended waits for ever, as the contract of futures allows.
+        // Polling after completion stays pending forever, which the `Future` contract allows.
         let Some(work) = &mut self.0 else { return Poll::Pending };
         let ended = work.as_mut().poll(context);
         if ended.is_ready() {
@@ -48,7 +48,7 @@ impl<T> Drop for Work<T> {
 }
 
 impl Begun {
-    /// Does `work` to its end, whether or not what this gives is awaited for as long.
+    /// Runs `work` to completion, even if the returned future is dropped.
     pub fn run<T>(self: &Rc<Self>, work: impl Future<Output = T> + 'static) -> Work<T> {
         self.under_way.set(self.under_way.get() + 1);
         let under_way = UnderWay(Rc::clone(self));
@@ -58,7 +58,7 @@ impl Begun {
         })))
     }
 
-    /// Waits until none is under way.
+    /// Waits until all tracked work has finished.
     pub async fn all_ended(&self) {
         while self.under_way.get() > 0 {
             self.ended.notified().await;
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_ends_though_nobody_waits_for_it() {
+    fn dropped_work_runs_to_completion() {
         let runtime = Builder::new_current_thread().build_local(LocalOptions::default()).unwrap();
         runtime.block_on(async {
             let (begun, done) = (Rc::new(Begun::default()), Rc::new(Cell::new(0)));

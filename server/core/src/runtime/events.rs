@@ -1,9 +1,8 @@
-//! What changed, for those who watch: the last changes, in the order of the log.
+//! Recent changes for watchers, in log order.
 //!
-//! Each node hears of every applied command on the thread that changes the state ([`Events::hear`]), and keeps those whose audit
-//! records tell of a change that somebody watches for. A change has the same [`Place`] on all nodes, so that a watcher goes on at
-//! any of them. Which secret it is about stands sealed in the command, and is opened when the first watcher gets it
-//! ([`change`]).
+//! Each node sees every applied command on the writer thread ([`Events::on_applied`]) and buffers those with a
+//! watchable audit event. A change has the same [`LogPosition`] on all nodes, so a watcher can resume on any of them.
+//! The secret's path is encrypted in the command and decrypted for the first watcher ([`change`]).
 
 pub mod change;
 
@@ -20,22 +19,22 @@ use tokio::sync::watch;
 use self::change::{Heard, Rows};
 pub use self::place::{Place, tell_place};
 
-/// Memory for changes, in bytes: some ten thousand of them.
+/// Size of the buffer in bytes: roughly ten thousand changes.
 const BYTES_MAX: usize = 8 << 20;
-/// Entries of the log that a start looks at for changes.
+/// Most log entries scanned for changes at startup.
 const RECALLED_MAX: u64 = 8192;
-/// At a time: one may have a megabyte.
+/// Entries per read; each may be a megabyte.
 const RECALLED_PER_LOOK: u64 = 64;
 /// Streams of one subject at once, on one node.
 pub const STREAMS_MAX: usize = 5;
-/// What a watcher looks up when the records say that it happened: whether its token still stands.
+/// The audit event that makes watchers recheck their token.
 const ENDS_TOKENS: &[u8] = b"TOKEN_REVOKED";
 
-/// The last changes that this node heard of, and those who watch.
+/// This node's recent changes and open streams.
 #[derive(Debug)]
 pub struct Events {
     memory: Mutex<Memory>,
-    /// Rings when there is something new. Becomes true when the node stops.
+    /// Notified on each change. Becomes true when the node stops.
     bell: watch::Sender<bool>,
     streams: Mutex<HashMap<Vec<u8>, usize>>,
 }
@@ -44,20 +43,20 @@ pub struct Events {
 struct Memory {
     changes: VecDeque<Arc<Heard>>,
     bytes: usize,
-    /// Everything after this is here; `None` before the first.
+    /// All changes after this position are buffered; `None` before the first entry.
     after: Option<Place>,
-    /// The last entry that was heard of, as a whole.
+    /// The end of the last applied entry.
     last: Option<Place>,
 }
 
-/// What comes after a place.
+/// The changes after a position.
 #[derive(Debug)]
 pub struct News {
     /// The changes, in order.
     pub changes: Vec<Arc<Heard>>,
-    /// How far the watcher is with them.
+    /// The position to resume from.
     pub upto: Place,
-    /// There may have been others that are not known here any more.
+    /// Whether changes may be missing because they are no longer buffered.
     pub gap: bool,
 }
 
@@ -68,7 +67,7 @@ impl Default for Events {
 }
 
 impl Events {
-    /// Takes in the commands of one entry of the log.
+    /// Buffers the changes of one applied log entry.
     pub fn hear(&self, index: u64, commands: &[(Command, Outcome)]) {
         let done = commands.iter().map(|(command, outcome)| (command, *outcome == Outcome::Done));
         let (changes, ends_tokens) = heard(index, done);
@@ -79,11 +78,11 @@ impl Events {
         }
     }
 
-    /// Takes in what the log still has from before the start, when the state `held` its entries up to this one: the newest, as
-    /// far as there is room. It does not say what became of a command, so that a change that was decided twice may be told twice.
+    /// Fills the buffer at startup with the newest log entries up to index `applied`. The log has no command outcomes,
+    /// so a command that was retried may be reported twice.
     ///
     /// # Errors
-    /// As `read`, which gives the commands of some entries.
+    /// The error of `read`, which returns the commands of a range of entries.
     pub fn recall<E>(
         &self,
         held: u64,
@@ -107,14 +106,14 @@ impl Events {
         Ok(())
     }
 
-    /// The state was replaced by another one, which has everything up to the entry `index`.
+    /// Resets the buffer after a snapshot that includes all entries up to `index`.
     pub fn skip_to(&self, index: u64) {
         let place = Some(Place::end_of(index));
         *self.memory() = Memory { after: place, last: place, ..Memory::default() };
         self.bell.send_modify(|_| {});
     }
 
-    /// Forgets all changes: the node was sealed. Who watches finds that out at once.
+    /// Drops all changes when the node is sealed, and wakes the watchers.
     pub fn clear(&self) {
         let mut memory = self.memory();
         let last = memory.last;
@@ -123,12 +122,12 @@ impl Events {
         self.bell.send_modify(|_| {});
     }
 
-    /// Where somebody begins who asks for nothing before: everything after it is to come.
+    /// Returns the position for a watcher that wants only future changes.
     pub fn now(&self) -> Place {
         self.memory().last.unwrap_or_default()
     }
 
-    /// The next changes after a place, at most `limit`.
+    /// Returns up to `limit` changes after `position`.
     pub fn after(&self, place: Place, limit: usize) -> News {
         let memory = self.memory();
         let last = memory.last.unwrap_or_default();
@@ -141,7 +140,7 @@ impl Events {
         News { changes, upto, gap: false }
     }
 
-    /// Rings when there is something new, and becomes true when the node stops.
+    /// Returns a receiver that is notified on each change and becomes true when the node stops.
     pub fn bell(&self) -> watch::Receiver<bool> {
         self.bell.subscribe()
     }
@@ -151,7 +150,7 @@ impl Events {
         self.bell.send_replace(true);
     }
 
-    /// Takes one of the streams that a subject may have. False if it has them all.
+    /// Reserves a stream for `subject`. Returns `false` if it is at its limit.
     pub fn admit(&self, subject: &[u8]) -> bool {
         let mut streams = self.streams();
         let count = streams.entry(subject.to_vec()).or_default();
@@ -160,7 +159,7 @@ impl Events {
         is_free
     }
 
-    /// Gives one back.
+    /// Releases a stream of `subject`.
     pub fn leave(&self, subject: &[u8]) {
         let mut streams = self.streams();
         let left = streams.get_mut(subject).map_or(0, |count| {
@@ -205,14 +204,14 @@ fn changes_policies(command: &Command) -> bool {
     command.changes.iter().any(|change| matches!(change, Change::Put { table: Table::Policies, .. }))
 }
 
-/// The changes among the commands of an entry that somebody watches for, and whether a token ended. Of each command it is said
-/// whether it was done.
+/// Returns the watchable changes of an entry, and whether a token was revoked. Each command is paired with whether it
+/// took effect.
 fn heard<'a>(index: u64, commands: impl Iterator<Item = (&'a Command, bool)>) -> (Vec<Heard>, bool) {
     let (mut changes, mut ends_tokens, mut nth) = (Vec::new(), false, 0);
     for (command, is_done) in commands {
         let mut rows = None;
         for record in keyward_audit::intents(&command.intent) {
-            // WHY: every record counts, so that a change has the same place also on a node that runs another release.
+            // Count every record, so that positions match on nodes that run other releases.
             nth += 1;
             let Some(event) = keyward_audit::event_of(record).filter(|_| is_done) else { continue };
             ends_tokens |= event == ENDS_TOKENS;

@@ -1,8 +1,8 @@
-//! A write that comes again takes effect once.
+//! Idempotent writes.
 //!
-//! Who may have to send a write a second time gives it an id of their own (`Idempotency-Key`). The command that does the
-//! work then also puts a row that says so, with the answer where that holds no secret. The same id of the same caller
-//! finds the row, on whichever node leads by then, and is answered from it. Writes without an id pay nothing for this.
+//! A client that may retry a write sends an `Idempotency-Key`. The write's command then also stores a row, with the
+//! response unless that contains a secret. A retry by the same caller with the same key is served from that row, on
+//! whichever node is then the leader. Writes without a key have no overhead.
 
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
@@ -18,12 +18,12 @@ use crate::request::idempotency_key::CallersId;
 use crate::request::{Face, Request};
 use crate::runtime::worker::Worker;
 
-/// For how long a write is remembered, in seconds.
+/// Lifetime of an idempotency record, in seconds.
 pub const KEPT_S: i64 = 600;
-/// What an answer says that tells of an earlier one.
+/// The text that identifies the error response to a repeated request.
 const TAKEN: &[u8] = b"taken before";
 
-/// What makes a repetition recognisable: whose id it is, and what was asked.
+/// Identifies a repeated request by its caller, key and content.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     key: [u8; 32],
@@ -31,7 +31,7 @@ pub struct Mark {
 }
 
 impl Mark {
-    /// The mark of `request` if it has an id; `caller` is the row key of its token.
+    /// Returns the fingerprint of `request` if it has an idempotency key. `caller` is the row key of its token.
     pub fn of(request: &Request, caller: &[u8; 32], keyring: &Keyring) -> Option<Self> {
         let CallersId(id) = request.callers_id.as_ref()?;
         let mut key = keyring.token_hash(&[b"repeat\0", &caller[..], id.as_bytes()].concat());
@@ -50,10 +50,11 @@ impl Mark {
         Some(Self { key, digest: digest.finalize().into() })
     }
 
-    /// The mark of `request`, if it `changes` something, and what was done under it, as the state tells that can be read now.
+    /// Returns the fingerprint of `request` if it is a write (`changes`), and any completed write with it in the
+    /// applied state.
     ///
     /// # Errors
-    /// Sealed, the row cannot be read, or the id stands for another request of this caller's.
+    /// Sealed, the row cannot be read, or the caller used the key for another request.
     pub fn find(
         worker: &Worker,
         request: &Request,
@@ -68,17 +69,17 @@ impl Mark {
         Ok((Some(mark), mark.done(worker)?))
     }
 
-    /// The write that was done under this mark, by the committed state.
+    /// Returns the completed write with this fingerprint in the committed state.
     ///
     /// # Errors
-    /// As [`Mark::find`].
+    /// As [`RequestFingerprint::find`].
     pub fn done(&self, worker: &Worker) -> Result<Option<Box<Done>>, Refusal> {
         let barrier = &worker.app.barrier;
         let found = barrier.read(worker.reader(), Table::Repeats, self.key())?;
         Ok(found.map(|opened| self.judge(&opened, barrier.judged_at())).transpose()?.flatten())
     }
 
-    /// That of one of several things that the request asks for, each of which is done by itself.
+    /// Derives the fingerprint of one independently executed item of the request.
     #[must_use]
     pub fn part(&self, index: usize) -> Self {
         let mut digest = Sha256::new();
@@ -89,15 +90,15 @@ impl Mark {
         Self { key, digest: self.digest }
     }
 
-    /// The place of its row.
+    /// Returns the row key.
     pub fn key(&self) -> &[u8; 32] {
         &self.key
     }
 
-    /// What the row says at `now`; `None` if its time is up.
+    /// Decodes the row; `None` if it has expired at `now`.
     ///
     /// # Errors
-    /// The id stands for another request of this caller's.
+    /// The caller used the key for another request.
     pub fn judge(&self, opened: &Opened, now: Timestamp) -> Result<Option<Box<Done>>, Refusal> {
         if opened.due.is_none_or(|due| due <= now.0) {
             return Ok(None);
@@ -107,17 +108,17 @@ impl Mark {
         if done.digest == self.digest { Ok(Some(Box::new(done))) } else { Err(Refusal::Problem(Problem::ID_REUSED)) }
     }
 
-    /// Refuses what was done before, as all commands before this one leave it.
+    /// Rejects the request if the draft shows it as already completed.
     ///
     /// # Errors
-    /// [`Refusal::Repeated`], and those of [`Mark::judge`].
+    /// [`Refusal::Repeated`], and those of [`RequestFingerprint::check_row`].
     pub fn refuse_again(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let now = draft.now();
         let Some(opened) = draft.get(Table::Repeats, &self.key)? else { return Ok(()) };
         self.judge(&opened, now)?.map_or(Ok(()), |done| Err(Refusal::Repeated(done)))
     }
 
-    /// Remembers that the draft's work is done.
+    /// Stores the idempotency record in the draft.
     ///
     /// # Errors
     /// The row's predecessor cannot be read.
@@ -136,9 +137,9 @@ impl Mark {
     }
 }
 
-/// Whether an answer says for sure what became of an earlier request with the same id: that it is done, by now or before, or
-/// that the id stands for another one. Any other refusal is about this time only: what allowed the earlier one may be gone
-/// because it was done.
+/// Returns whether a response settles the outcome of an earlier request with the same key: it is completed, or the key
+/// belongs to another request. Other errors concern only this attempt: the earlier one may have succeeded and thereby
+/// removed its own permission.
 pub fn settles(status: u16, body: &[u8]) -> bool {
     match status {
         200..=299 | 422 => true,

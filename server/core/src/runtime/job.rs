@@ -1,4 +1,4 @@
-//! Jobs: what the server does by itself. Each is a task of its own on the first API thread, so that none waits for another.
+//! Background jobs. Each runs in its own task on the first API thread, so that none blocks another.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -13,15 +13,15 @@ use crate::runtime::worker::Worker;
 
 /// How often most jobs look for work.
 pub const EVERY: Duration = Duration::from_secs(1);
-/// Most commands in one turn of a job, so that requests on the same thread are not starved.
+/// Most commands per run of a job, so that requests on the same thread are not starved.
 pub const PIECES_PER_TURN: usize = 64;
 
 /// Becomes true when the server stops.
 pub type Stop = watch::Receiver<bool>;
-/// A job at work.
+/// The future of a running job.
 pub type Running = Pin<Box<dyn Future<Output = ()>>>;
 
-/// One job: a line in the registry.
+/// A job in the registry.
 pub struct Job {
     /// Its name in the log.
     pub name: &'static str,
@@ -29,19 +29,19 @@ pub struct Job {
     pub run: fn(Rc<Worker>, Stop) -> Running,
 }
 
-/// Which nodes do a job.
+/// The nodes that run a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum On {
-    /// The one that leads, while it is unsealed: what changes the state.
+    /// The unsealed leader. For jobs that change the state.
     Leader,
-    /// The same, but not during the pause after a restore: what rotates keys or acts on other systems.
+    /// Like `Leader`, but not during the pause after a restore. For jobs that rotate keys or act on other systems.
     ResumedLeader,
-    /// Each.
+    /// Every node.
     EveryNode,
 }
 
-/// Takes a turn again and again. A turn is short, can end anywhere, and finds out by itself what is to be done; one that fails
-/// is logged, and made up for by the next.
+/// Calls `run_once` at an interval. Each run must be short, safe to interrupt, and find its own work. A failure is
+/// logged, and the next run retries.
 pub async fn repeat(
     worker: Rc<Worker>,
     mut stop: Stop,
@@ -64,7 +64,7 @@ pub async fn repeat(
             continue;
         }
         if let Err(refusal) = turn(&worker).await {
-            tracing::warn!(job = name, ?refusal, "a job is put off to its next turn");
+            tracing::warn!(job = name, ?refusal, "a job failed and will be retried");
             worker.app.note_damage(&refusal);
         }
     }

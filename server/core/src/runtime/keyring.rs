@@ -1,4 +1,4 @@
-//! Rotation of the keyring, and when it comes by itself.
+//! Keyring rotation and its automatic schedule.
 
 use keyward_crypto::{CryptoError, EpochState, Keyring};
 use keyward_model::{Table, Timestamp};
@@ -13,24 +13,24 @@ use crate::runtime::app::App;
 /// Row of [`Table::Config`] with the settings.
 pub const SETTINGS: &[u8] = b"rotation";
 
-/// Uses of an epoch from which on it is exchanged, at least and at most.
+/// Lower limit of `max_operations`.
 pub const OPERATIONS_MIN: i64 = 1_000_000;
-/// The same, and what holds where nothing else is set.
+/// Upper limit and default of `max_operations`.
 pub const OPERATIONS_MAX: i64 = 3_865_470_566;
-/// The shortest time after which an epoch may be exchanged by itself, in seconds.
+/// Shortest interval of automatic rotation, in seconds.
 pub const INTERVAL_MIN_S: i64 = 86_400;
-/// How far ahead of the clock the birth of an epoch may lie, in seconds: the clock of who made it may differ as much.
+/// Tolerated clock skew: seconds that an epoch's creation time may be in the future.
 const AHEAD_MAX_S: i64 = 300;
 
-/// When the keyring is rotated by itself.
+/// Settings of automatic keyring rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
-    /// Whether it ever is.
+    /// Whether automatic rotation is enabled.
     pub enabled: bool,
-    /// When the newest epoch is as old, in seconds; 0 = whatever its age.
+    /// Rotate when the newest epoch is this old, in seconds; 0 = no age limit.
     pub interval_s: i64,
-    /// When the newest epoch was used more often, and is [`INTERVAL_MIN_S`] old.
+    /// Rotate when the newest epoch has more uses than this and is [`INTERVAL_MIN_S`] old.
     pub max_operations: i64,
 }
 
@@ -50,8 +50,7 @@ impl Settings {
         row.map_or_else(|| Ok(Self::default()), |row| Self::decode(&row.body))
     }
 
-    /// The settings as all commands before this one leave them; those of the beginning where the row holds none, so that
-    /// they can be set anew.
+    /// Returns the settings as seen by the draft. A damaged row yields the defaults, so that it can be overwritten.
     ///
     /// # Errors
     /// The row cannot be read.
@@ -59,7 +58,7 @@ impl Settings {
         let row = draft.get(Table::Config, SETTINGS)?;
         let Some(row) = row else { return Ok(Self::default()) };
         Ok(Self::decode(row.body.expose()).unwrap_or_else(|refusal| {
-            tracing::warn!(?refusal, "the settings of the rotation cannot be read: they are set anew");
+            tracing::warn!(?refusal, "the rotation settings cannot be read: resetting them");
             Self::default()
         }))
     }
@@ -68,7 +67,7 @@ impl Settings {
         serde_json::from_slice(body).map_err(|error| Refusal::damaged("rotation settings", error))
     }
 
-    /// Puts them in place.
+    /// Stores the settings.
     ///
     /// # Errors
     /// The row cannot be read.
@@ -81,19 +80,19 @@ impl Settings {
     pub fn are_due(&self, keyring: &Keyring, now: Timestamp) -> bool {
         let epochs = keyring.epochs();
         let Some(newest) = epochs.iter().find(|epoch| epoch.state == EpochState::Active) else { return false };
-        // A clock that was ahead when the epoch began would keep it young for as long.
+        // An epoch created by a clock that was ahead would otherwise stay young for that long.
         let is_ahead = newest.created > now.plus_seconds(AHEAD_MAX_S);
         let is_older_than = |seconds| is_ahead || now > newest.created.plus_seconds(seconds);
         let is_old = self.interval_s > 0 && is_older_than(self.interval_s);
-        // WHY: to wrap the rows anew after a rotation uses the new epoch for each of them. Were that enough to exchange it,
-        // a large store would be wrapped anew for ever.
+        // Rewrapping after a rotation uses the new epoch once per row. Without a minimum age, a large store would
+        // rotate and rewrap forever.
         let is_worn = newest.uses > self.max_operations.unsigned_abs() && is_older_than(INTERVAL_MIN_S);
         self.enabled && (is_old || is_worn)
     }
 }
 
-/// A keyring with a new epoch, sealed, on its way into the state. One at a time ([`App::rotating`]), each made of the one
-/// before.
+/// An encrypted keyring with a new epoch, ready to be stored. Rotations are serialised ([`App::rotating`]), each based
+/// on the previous one.
 #[derive(Debug)]
 pub struct Rotated {
     sealed: Vec<u8>,
@@ -101,7 +100,7 @@ pub struct Rotated {
 }
 
 impl Rotated {
-    /// A new epoch for the keyring that is in place.
+    /// Adds an epoch to a copy of the current keyring.
     ///
     /// # Errors
     /// Sealed.
@@ -114,12 +113,12 @@ impl Rotated {
         Ok(Self { sealed: keyring.seal_to(&keys.root, entropy), before: keys.active_epoch() })
     }
 
-    /// Puts it in the place of the one that it was made of.
+    /// Replaces the keyring that this one was derived from.
     ///
     /// # Errors
-    /// Another one stands there; a row cannot be read.
+    /// The stored keyring has changed, or a row cannot be read.
     pub fn put(&self, app: &App, draft: &mut Draft<'_>) -> Result<(), Refusal> {
-        // Of two nodes that rotated, one after the other, none may leave an epoch of the other's out.
+        // If two nodes rotate in succession, neither may drop the other's epoch.
         let stored = seal::draft_keyring(draft)?.ok_or(Refusal::Sealed)?;
         let keys = app.barrier.keyring()?;
         let stored = Keyring::open_from(&keys.root, keys.domain(), &stored).map_err(|error| uncopied(&error))?;
@@ -144,7 +143,7 @@ mod tests {
     use crate::audit::record::Facts;
 
     #[test]
-    fn an_epoch_is_exchanged_when_it_is_old_and_never_where_that_is_off() {
+    fn rotates_old_epoch_unless_disabled() {
         let (made, entropy) = (Timestamp(0).plus_seconds(7), SeededEntropy::new(1));
         let mut keyring = Keyring::generate(Id::ZERO, made, &entropy);
         let daily = Settings { interval_s: INTERVAL_MIN_S, ..Settings::default() };
@@ -157,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_is_exchanged_when_it_was_used_often_but_never_on_its_first_day() {
+    fn rotates_overused_epoch_after_its_first_day() {
         let entropy = SeededEntropy::new(1);
         let keyring = Keyring::generate(Id::ZERO, Timestamp(0), &entropy);
         let twice = Settings { max_operations: 2, ..Settings::default() };
@@ -167,11 +166,11 @@ mod tests {
             drop(keyring.seal_row(Table::Policies, b"k", 1, b"", None, None, b"", &entropy));
         }
         assert!(twice.are_due(&keyring, after));
-        assert!(!twice.are_due(&keyring, last), "what is wrapped anew after a rotation does not bring the next one");
+        assert!(!twice.are_due(&keyring, last), "rewrapping does not trigger the next rotation");
     }
 
     #[test]
-    fn an_epoch_from_a_future_that_no_clock_is_near_counts_as_old() {
+    fn epoch_from_the_future_counts_as_old() {
         let (now, entropy) = (Timestamp(0).plus_seconds(7), SeededEntropy::new(1));
         let daily = Settings { interval_s: INTERVAL_MIN_S, ..Settings::default() };
         let born = |ahead_s: i64| Keyring::generate(Id::ZERO, now.plus_seconds(ahead_s), &entropy);

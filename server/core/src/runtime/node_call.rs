@@ -1,4 +1,4 @@
-//! Small calls of a node to the one that leads, on the link that also passes requests on.
+//! Small RPCs from a node to the leader, on the link that also forwards requests.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -13,26 +13,26 @@ use tokio::time::timeout;
 
 use crate::runtime::worker::Worker;
 
-/// Time for a call, its way back included.
+/// Round-trip timeout of a call.
 const WAIT: Duration = Duration::from_secs(5);
-/// Bytes of a question or an answer.
+/// Size limit of a request or response.
 pub const BYTES_MAX: usize = 4096;
 
-/// The status of a node that was taken for the leader and is not.
+/// The status returned by a node that is not the leader.
 pub const NOT_LEADER: u16 = 421;
 
-/// One call: a line in the registry.
+/// An RPC in the registry.
 pub struct NodeCall {
     /// Its path on the node port. Members use it across releases.
     pub path: &'static str,
-    /// Answers the member with this number, if this node leads.
+    /// Handles a call from the member with this number, if this node is the leader.
     pub answer: for<'a> fn(&'a Worker, u64, Bytes) -> Telling<'a>,
 }
 
-/// An answer that is being worked out.
+/// The future of a response.
 pub type Telling<'a> = Pin<Box<dyn Future<Output = Told> + 'a>>;
 
-/// What comes back.
+/// The response to a call.
 #[derive(Debug)]
 pub struct Told {
     /// An HTTP status.
@@ -42,13 +42,13 @@ pub struct Told {
 }
 
 impl Told {
-    /// An answer without a body.
+    /// Creates a response without a body.
     pub fn status(status: u16) -> Self {
         Self { status, body: Bytes::new() }
     }
 }
 
-/// Asks the node that leads. `None`: it could not be reached, or did not answer in time.
+/// Calls the leader. Returns `None` if it is unreachable or times out.
 pub async fn ask(worker: &Worker, leader: u64, call: &NodeCall, body: Bytes) -> Option<Told> {
     let mut sender = link(worker, leader).await?;
     let mut request = Request::new(Body::new(body));
@@ -63,7 +63,7 @@ pub async fn ask(worker: &Worker, leader: u64, call: &NodeCall, body: Bytes) -> 
     timeout(WAIT, told).await.ok().flatten()
 }
 
-/// This thread's link to the node that leads.
+/// Returns this thread's link to the leader.
 pub async fn link(worker: &Worker, leader: u64) -> Option<Sender> {
     let leads = || worker.app.barrier.node().leadership().borrow().leader == Some(leader);
     let place = || {

@@ -31,8 +31,8 @@ impl Observed {
     }
 }
 
-/// Hears of every applied command, on the writer thread, before its submitter is answered: opened copies of changed
-/// rows are dropped, and the outcome goes into the audit stream.
+/// Observes every applied command on the writer thread, before its submitter gets a response. Evicts changed rows from
+/// caches and appends the audit records.
 pub struct Applied {
     generations: Arc<Generations>,
     keys: Arc<KeySlot>,
@@ -51,8 +51,8 @@ impl Applied {
         Self { generations, keys, observed, on_failure }
     }
 
-    /// The keys are those of the keyring that was just applied. One that does not open seals the node: what is sealed from
-    /// now on it could not read.
+    /// Switches to the keyring that was just applied. If it cannot be decrypted, the node seals itself, since it could
+    /// not read new data.
     fn follow(&self, sealed: &[u8]) {
         if let Err(error) = self.keys.follow(sealed) {
             tracing::error!(error = %error, "the keyring was changed and does not open: this node seals itself");
@@ -91,10 +91,10 @@ impl Applied {
 impl keyward_raft::Observer for Applied {
     fn applied(&self, position: Position, commands: &[(Command, Outcome)]) {
         let place = LogPlace { term: position.term, index: position.index };
-        // A command that missed its state is decided anew by its submitter: that one will be recorded.
+        // A stale command is retried by its submitter, and the retry is recorded.
         let done = commands.iter().filter(|(_, outcome)| *outcome == Outcome::Done).map(|(command, _)| command);
         self.observed.outcomes.record(place, done.clone().map(|command| command.intent.as_slice()));
-        // First what readers see, then what they keep: whoever misses a kept copy from here on reads the new state.
+        // Advance the readers before evicting, so that a cache miss from here on reads the new state.
         self.generations.advance();
         for command in done {
             self.generations.note_time(command.at);
@@ -110,7 +110,7 @@ impl keyward_raft::Observer for Applied {
     fn before_purge(&self) -> io::Result<()> {
         match self.observed.outcomes.make_durable() {
             Ok(true) => Ok(()),
-            Ok(false) => Err(io::Error::other("records of writes wait for the audit file")),
+            Ok(false) => Err(io::Error::other("audit records of writes are pending")),
             Err(error) => {
                 (self.on_failure)(&error.to_string());
                 Err(io::Error::other(error))
@@ -144,6 +144,6 @@ impl keyward_raft::Observer for Applied {
 
 impl std::fmt::Debug for Applied {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Applied").finish_non_exhaustive()
+        f.debug_struct("ApplyObserver").finish_non_exhaustive()
     }
 }

@@ -1,6 +1,7 @@
-//! After a restore the cluster is paused: it serves its own data, and does nothing outside until an operator resumes it.
+//! The pause after a restore: the cluster serves its own data but calls no external system until an operator resumes
+//! it.
 //!
-//! The cluster that made the backup may still run, and what the backup knows of other systems is out of date.
+//! The cluster that made the backup may still be running, and the backup's view of other systems is out of date.
 
 use keyward_model::{Table, Timestamp};
 use keyward_state::error::storage;
@@ -21,7 +22,7 @@ pub struct Restored {
     pub at: Timestamp,
     /// When the backup was made.
     pub backup: Timestamp,
-    /// Whether nobody has resumed the cluster since.
+    /// Whether the cluster has not been resumed since.
     pub paused: bool,
     /// Batch tokens of this second or before are revoked. They have no rows that could be removed.
     pub revoked_until_s: Option<i64>,
@@ -52,7 +53,7 @@ pub(super) fn is_revoked(worker: &Worker, created: Timestamp) -> Result<bool, Re
         || Restored::load(worker.reader())?.is_some_and(|restored| restored.revoked_until_s >= Some(created.seconds())))
 }
 
-/// Refuses while the cluster is paused. Called before anything is done in another system.
+/// Fails while the cluster is paused. Called before any action in an external system.
 ///
 /// # Errors
 /// It is paused.

@@ -14,19 +14,19 @@ use crate::audit::recorder::{Receipt, Recorder};
 use crate::error::Refusal;
 use crate::runtime::app::App;
 use crate::runtime::detached::Begun;
-/// What one thread has for itself: a reader, a recorder. Never shared, hence no locks.
+/// The state of one thread, including its reader and audit recorder. Never shared, so it needs no locks.
 #[derive(Debug)]
 pub struct Worker {
     /// The shared parts.
     pub app: Arc<App>,
-    /// What this thread reads from.
+    /// This thread's state reader.
     pub desk: ThreadReader,
-    /// Requests that this thread does to their end.
+    /// The requests that this thread runs to completion.
     pub begun: Rc<Begun>,
     /// Its link to the leader, where that is another node.
     pub leader_link: LeaderLink,
     recorder: Rc<Recorder>,
-    /// Itself, for tasks that outlive a request.
+    /// A handle to this worker, for tasks that outlive a request.
     own: Weak<Self>,
 }
 
@@ -41,7 +41,7 @@ impl Worker {
         Ok(Self { app, desk, begun: Rc::default(), leader_link: LeaderLink::default(), recorder, own: Weak::new() })
     }
 
-    /// The same for a thread that serves: its tasks share it.
+    /// Creates the worker of a serving thread, shared by its tasks.
     ///
     /// # Errors
     /// As [`Worker::new`].
@@ -50,7 +50,7 @@ impl Worker {
         Ok(Rc::new_cyclic(|own| Self { own: Weak::clone(own), ..worker }))
     }
 
-    /// Itself, for a task that goes on after its request; `None` on a thread that serves nobody.
+    /// Returns a handle for a task that outlives its request; `None` unless created by [`Worker::shared`].
     pub fn handle(&self) -> Option<Rc<Self>> {
         self.own.upgrade()
     }
@@ -60,8 +60,8 @@ impl Worker {
         self.desk.reader()
     }
 
-    /// Decides and writes: the one way in which anything is changed. `facts` are the record that travels with the command;
-    /// what `decide` adds to them is in it. Without a change the second part is `None`.
+    /// Runs `decide` and commits its changes. This is the only write path. `audit` becomes the command's audit record,
+    /// including what `decide` adds. The second result is `None` if nothing changed.
     ///
     /// # Errors
     /// [`Refusal::AuditUnavailable`], and those of [`Barrier::write`].
@@ -73,7 +73,7 @@ impl Worker {
         self.app.audit_ready()?;
         let barrier = &self.app.barrier;
         let (request, term) = (facts.borrow().request, facts.borrow().progress.term);
-        // WHY: its token and policies were judged by the state of that term, and another leader may have changed them.
+        // The token and policies were checked against the state of that term, and another leader may have changed them.
         let decide = |draft: &mut Draft<'_>| {
             facts.borrow_mut().others = Others::default();
             let leads_on = term.is_none() || barrier.node().settled_term() == term;

@@ -12,18 +12,18 @@ use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
-/// Where an engine may stand.
+/// The paths at which an engine can be mounted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stands {
-    /// At this one place, which nobody can change.
+    /// Only at this fixed path.
     Fixed(&'static str),
-    /// Wherever somebody enables it.
+    /// At any path, as a secrets engine.
     Secrets,
-    /// The same, below `auth/`.
+    /// At any path below `auth/`.
     Auth,
 }
 
-/// What rules ask of the secret at a path below a mount.
+/// Looks up the rule attributes of the secret at a path below a mount.
 pub type AttributesOf = fn(&Worker, &Mount, &str) -> Result<Attributes, Refusal>;
 
 /// The engine behind a mount, without its handlers. [`Engine`](crate::pipeline::endpoint::Engine) implements it.

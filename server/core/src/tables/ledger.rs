@@ -1,7 +1,7 @@
-//! What came from a source before, and how it looked here then. So a later snapshot brings what changed there, and leaves what
-//! changed here.
+//! The import ledger: digests of each imported item, at the source and here. With them, a later snapshot applies the
+//! source's changes and preserves local ones.
 //!
-//! The rows are in [`Table::Works`], under sealed names. Those of a mount's things go with the mount.
+//! The rows are in [`Table::Works`], under encrypted names. A mount's entries are removed with the mount.
 
 use keyward_api::import::{Names, Outcome, Source};
 use keyward_crypto::Keyring;
@@ -16,46 +16,46 @@ use crate::runtime::worker::Worker;
 /// Names of one page.
 const PAGE_ROWS: usize = 1024;
 
-/// SHA-256 of what an item said, or of what was here.
+/// SHA-256 of an item's content, at the source or here.
 pub type Digest = [u8; 32];
 
-/// What is kept of a thing that came.
+/// The ledger entry of an imported item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// Of what the source said; zeros while values are missing.
+    /// Digest at the source; zeros while values are missing.
     pub theirs: Digest,
-    /// Of what was here right afterwards.
+    /// Local digest right after the import.
     pub ours: Digest,
 }
 
-/// The entries of one source: for one mount, or for all that stands at fixed places.
+/// The entries of one source, for one mount or for all fixed paths.
 #[derive(Clone, Copy, Debug)]
 pub struct Ledger {
-    /// The cluster that the things come from.
+    /// The source cluster.
     pub source: Id,
-    /// The mount here; [`Id::ZERO`] for fixed places.
+    /// The local mount; [`Id::ZERO`] for fixed paths.
     pub mount: Id,
 }
 
-/// A thing, seen from three sides.
+/// The inputs of a three-way comparison of an item.
 #[derive(Clone, Copy, Debug)]
 pub struct Sides {
-    /// When it last came.
+    /// The entry from its last import.
     pub before: Option<Entry>,
     /// In the snapshot.
     pub theirs: Option<Digest>,
     /// Here.
     pub ours: Option<Digest>,
-    /// Whether the last two are known to say the same.
+    /// Whether the snapshot and the local item are known to be equivalent.
     pub agree: bool,
     /// Whether both can be combined.
     pub merges: bool,
-    /// Whether the snapshot is to win.
+    /// Whether the snapshot wins conflicts.
     pub overwrite: bool,
 }
 
 impl Sides {
-    /// What is to happen.
+    /// Decides what the import does with the item.
     pub fn outcome(self) -> Outcome {
         let Self { before, theirs, ours, agree, merges, overwrite } = self;
         let is_untouched = before.is_some_and(|before| Some(before.ours) == ours);
@@ -90,7 +90,7 @@ impl Ledger {
         keyring.names().key(folder(keyring, self.mount), &[&self.source.0[..], name.as_bytes()].concat())
     }
 
-    /// Forgets that a thing at a fixed place came: a later snapshot that has it brings it anew.
+    /// Removes the entry of an item at a fixed path, so that a later snapshot imports it again.
     ///
     /// # Errors
     /// The row cannot be read.
@@ -125,7 +125,7 @@ pub fn get(draft: &mut Draft<'_>, key: &[u8]) -> Result<Option<Entry>, Refusal> 
     let Some(row) = draft.get(Table::Works, key)? else { return Ok(None) };
     match row.body.expose().as_chunks() {
         ([theirs, ours], []) => Ok(Some(Entry { theirs: *theirs, ours: *ours })),
-        _ => Err(Refusal::internal("the row of an imported thing is malformed")),
+        _ => Err(Refusal::internal("the row of an imported item is malformed")),
     }
 }
 
@@ -142,8 +142,8 @@ pub fn put(draft: &mut Draft<'_>, key: &[u8], entry: Option<Entry>) -> Result<()
     }
 }
 
-/// Removes entries of a mount until `left` are removed or the command is full. Takes from `left` what it removes, and says
-/// whether none is left.
+/// Removes a mount's entries until `left` is used up or the command is full. Decrements `left` per entry, and returns
+/// whether all were removed.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -159,21 +159,21 @@ pub fn clear(draft: &mut Draft<'_>, mount: Id, left: &mut usize) -> Result<bool,
     Ok(true)
 }
 
-/// What is kept of a source, beside its entries.
+/// A stored property of an import source.
 #[derive(Clone, Copy, Debug)]
 pub enum Fact<'a> {
     /// [`Source`], as JSON.
     Settings,
     /// The key of the long form of its tokens.
     TokenKey,
-    /// The id here of the mount with this UUID there.
+    /// The local id of the source's mount with this UUID.
     Mount(&'a str),
-    /// That the mount with this id here is one of the source's.
+    /// Marks the local mount with this id as imported from the source.
     Owns(Id),
 }
 
 impl Fact<'_> {
-    /// As this thread can read it.
+    /// Reads the value from the applied state.
     ///
     /// # Errors
     /// Sealed, or the row cannot be read.
@@ -182,7 +182,7 @@ impl Fact<'_> {
         Ok(worker.app.barrier.read(worker.reader(), Table::Works, &key)?.map(|row| row.body))
     }
 
-    /// As all commands before this one leave it.
+    /// Reads the value as seen by the draft.
     ///
     /// # Errors
     /// The row cannot be read.
@@ -214,7 +214,7 @@ impl Fact<'_> {
     }
 }
 
-/// What is kept of a source; `None` before its first snapshot.
+/// Returns the settings of a source; `None` before its first snapshot.
 ///
 /// # Errors
 /// Sealed, or the row cannot be read.
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changed_here_is_never_overwritten_unasked() {
+    fn local_changes_are_overwritten_only_on_request() {
         use Outcome::{Conflict, Kept, New, Removed, Same, Taken, Updated};
         let (old, new) = (Some([1; 32]), Some([2; 32]));
         let came = Some(Entry { theirs: [1; 32], ours: [1; 32] });

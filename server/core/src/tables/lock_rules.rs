@@ -2,16 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-/// When wrong credentials lock a name.
+/// User lockout settings.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LockRules {
-    /// Wrong ones in a row.
+    /// Consecutive failed logins that lock a user.
     pub threshold: u32,
     /// Seconds that the lock lasts.
     pub duration_s: i64,
-    /// Seconds without a wrong one after which the count begins anew.
+    /// Seconds without a failure after which the counter resets.
     pub reset_s: i64,
-    /// Whether nothing is locked.
+    /// Whether lockout is disabled.
     pub disabled: bool,
 }
 
@@ -22,7 +22,7 @@ impl Default for LockRules {
 }
 
 impl LockRules {
-    /// As reads of a mount show them.
+    /// Returns the settings as shown in a mount's configuration.
     pub fn shown(&self) -> Map<String, Value> {
         Map::from_iter([
             ("user_lockout_threshold".to_owned(), json!(self.threshold)),

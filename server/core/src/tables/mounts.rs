@@ -1,4 +1,4 @@
-//! Mounts: where in the tree of paths which engine or auth method answers.
+//! The mount table, which maps paths to secrets engines and auth methods.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,31 +23,31 @@ use crate::runtime::worker::Worker;
 use crate::tables::engine::{EngineType, EngineTypes, Stands};
 use crate::tables::lock_rules::LockRules;
 
-/// Default and longest lease of the system, in seconds: 768 hours.
+/// The system's default and maximum lease TTL, in seconds: 768 hours.
 pub const SYSTEM_LEASE_S: i64 = 2_764_800;
 
 /// The kind of the mount of identities.
 pub const IDENTITY: &str = "identity";
 
-/// The scheme of secrets that this server made, whichever engine keeps them.
+/// The URI scheme of secrets created by this server, in any engine.
 pub const OWN_SCHEME: &str = "keyward+kv2";
 
-/// Moves of one mount that are remembered: who moved it asks what became of that, of whichever node.
+/// Most remounts retained per mount, so that any node can report their status.
 pub const MOVES_MAX: usize = 8;
 
-/// One mount, as kept sealed in its row.
+/// A mount, as stored in its encrypted row.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Mount {
     /// Never reused; stays when the mount moves.
     pub id: Id,
-    /// Where it stands, with a trailing slash; auth methods begin with `auth/`.
+    /// The mount path, with a trailing slash; auth methods begin with `auth/`.
     pub path: String,
-    /// The name of the engine that answers. Open, since a later release may have put it there.
+    /// The engine's name. A string, since a later release may have written it.
     pub kind: Cow<'static, str>,
     /// That engine; `None` where this build does not know it, and in rows that were just read.
     #[serde(skip)]
     pub engine: Option<&'static dyn EngineType>,
-    /// For people.
+    /// A human-readable description.
     pub description: String,
     /// `kv_1a2b3c4d`.
     pub accessor: String,
@@ -57,38 +57,39 @@ pub struct Mount {
     pub default_lease_s: i64,
     /// Seconds; 0 = the system's.
     pub max_lease_s: i64,
-    /// `force_no_cache`, kept and shown.
+    /// `force_no_cache`; only stored and reported.
     pub force_no_cache: bool,
     /// `hidden`, `unauth` or empty.
     pub listing_visibility: String,
-    /// Replicated setups only; kept and shown.
+    /// For replicated setups; only stored and reported.
     pub local: bool,
-    /// Kept and shown.
+    /// Only stored and reported.
     pub seal_wrap: bool,
-    /// Kept and shown.
+    /// Only stored and reported.
     pub external_entropy_access: bool,
-    /// Lists of the configuration that are kept and shown: name → values.
+    /// List-valued settings that are stored and reported: name → values.
     #[serde(default)]
     pub lists: BTreeMap<String, Vec<String>>,
     /// Auth methods: `default-service` and so on.
     #[serde(default)]
     pub token_type: Option<String>,
-    /// Log-in methods: when wrong credentials lock a name. `None` for the defaults.
+    /// Auth methods: user lockout settings. `None` for the defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lockout: Option<LockRules>,
     /// KV v2: the mount's configuration, as the engine encodes it.
     #[serde(default)]
     pub kv: Option<keyward_kv::KvConfig>,
-    /// Why it is not served for now.
+    /// The reason it is temporarily unavailable.
     #[serde(default)]
     pub closed: Option<Closed>,
-    /// Its newest moves, the last one last.
+    /// Its most recent remounts, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moves: Vec<Move>,
-    /// How the URIs of its secrets begin: `openbao+kv2`. It stays when the secrets come to stand here. `None`: [`OWN_SCHEME`].
+    /// The URI scheme of its secrets, such as `openbao+kv2`. Unchanged when they migrate to this server. `None`:
+    /// [`OWN_SCHEME`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheme: Option<Cow<'static, str>>,
-    /// How often it was told where its secrets stand, if that is elsewhere: what is kept of that is good for one number.
+    /// The revision of its external store's configuration. Cached data is valid for one revision.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub told: u64,
 }
@@ -98,26 +99,26 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// A move of a mount. It is done with the command that remembers it.
+/// A remount. It is completed by the command that records it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Move {
-    /// What the mover was told to ask by.
+    /// The migration id returned to the caller.
     pub id: Id,
-    /// Where it stood.
+    /// The old path.
     pub from: String,
-    /// Where it was moved to.
+    /// The new path.
     pub to: String,
 }
 
-/// Why a mount is closed. Until that is done it answers nothing, and stays closed across restarts.
+/// The reason a mount is closed. It stays closed across restarts until that operation finishes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Closed {
-    /// Its entries become versions: from KV v1 to v2.
+    /// It is being upgraded from KV v1 to v2.
     Raising,
     /// It is emptied, then removed.
     Removing,
-    /// Its secrets come to stand in another place: it takes no changes for a moment, and answers reads.
+    /// Its secrets are migrating to another store. It serves reads but briefly rejects writes.
     Moving,
 }
 
@@ -135,8 +136,8 @@ impl Mount {
         References { resource, pointer: keys.references.pointer_ref(&uri) }
     }
 
-    /// The mount of identities as it is until somebody changes its settings: only then it has a row. WHY: installations that
-    /// are older than identities have it, too.
+    /// Returns the default identity mount. It has no row until it is tuned, so that installations that predate
+    /// identities have it too.
     pub fn identity(keyring: &Keyring) -> Self {
         let id = keyring.names().folder(Id::ZERO, b"identity/");
         Self {
@@ -165,8 +166,8 @@ impl Mount {
         }
     }
 
-    /// How the URIs of its secrets begin, without `://`. KV version 1 has no scheme of its own: a mount keeps its references
-    /// when it is upgraded.
+    /// Returns the URI scheme of its secrets, without `://`. KV v1 has no scheme of its own, so audit references
+    /// survive an upgrade.
     pub fn scheme(&self) -> &str {
         self.scheme.as_deref().unwrap_or(OWN_SCHEME)
     }
@@ -181,7 +182,7 @@ impl Mount {
         }
     }
 
-    /// That it answers reads.
+    /// Checks that the mount serves reads.
     ///
     /// # Errors
     /// [`Refusal::mount_closed`].
@@ -204,12 +205,12 @@ impl Mount {
         self.engine.is_some_and(|engine| engine.names().is_some() || engine.external_store().is_some())
     }
 
-    /// Who keeps its secrets, as records say it.
+    /// Returns the provider name for audit records.
     pub fn keeper(&self) -> &'static str {
         self.external_store().unwrap_or(HERE)
     }
 
-    /// That it is not closed.
+    /// Checks that the mount is not closed.
     ///
     /// # Errors
     /// [`Refusal::mount_closed`].
@@ -217,19 +218,19 @@ impl Mount {
         if self.closed.is_none() { Ok(()) } else { Err(Refusal::mount_closed()) }
     }
 
-    /// Moves it, and remembers that. Of its moves before, the oldest may be forgotten.
+    /// Changes the path and records the remount, dropping the oldest beyond [`MOVES_MAX`].
     pub fn move_to(&mut self, to: &str, id: Id) {
         let from = std::mem::replace(&mut self.path, to.to_owned());
         self.moves.push(Move { id, from, to: to.to_owned() });
         self.moves.drain(..self.moves.len().saturating_sub(MOVES_MAX));
     }
 
-    /// Where it stands, as names of tokens begin: without `auth/`, and with hyphens for slashes.
+    /// Returns the prefix of token display names: the path without `auth/`, with hyphens for slashes.
     pub fn display_name(&self) -> String {
         self.path.strip_prefix("auth/").unwrap_or(&self.path).trim_end_matches('/').replace('/', "-")
     }
 
-    /// Whether it stands at a place that nobody can change.
+    /// Whether its path is fixed.
     pub fn is_fixed(&self) -> bool {
         self.engine.is_some_and(|engine| matches!(engine.stands(), Stands::Fixed(_)))
     }
@@ -239,22 +240,23 @@ impl Mount {
         self.path.starts_with("auth/")
     }
 
-    /// Default lease in seconds; it may be longer than the longest.
+    /// Effective default lease TTL in seconds; may exceed the maximum.
     pub fn default_lease(&self) -> i64 {
         self.effective(self.default_lease_s)
     }
 
-    /// Effective longest lease in seconds.
+    /// Effective maximum lease TTL in seconds.
     pub fn max_lease(&self) -> i64 {
         self.effective(self.max_lease_s)
     }
 
-    /// 0 stands for the system's lease. So does what is negative where tokens get it: none of them would live.
+    /// 0 means the system's TTL. So does a negative value on an auth method, whose tokens would otherwise be expired at
+    /// once.
     fn effective(&self, lease_s: i64) -> i64 {
         if lease_s == 0 || (lease_s < 0 && self.is_auth()) { SYSTEM_LEASE_S } else { lease_s }
     }
 
-    /// The lists of its configuration that are not empty. The system's own paths are told what a client accepts, always.
+    /// Returns the non-empty list settings. `sys/` always passes the `Accept` header through.
     pub fn shown_lists(&self) -> BTreeMap<String, Vec<String>> {
         let mut lists = self.lists.clone();
         lists.retain(|_, values| !values.is_empty());
@@ -323,10 +325,10 @@ impl Mount {
 pub struct MountTable(BTreeMap<String, std::sync::Arc<Mount>>);
 
 impl MountTable {
-    /// Reads and opens all mounts.
+    /// Reads and decrypts all mounts.
     ///
     /// # Errors
-    /// A row cannot be read or does not open.
+    /// A row cannot be read or decrypted.
     pub fn load(keyring: &Keyring, reader: &Reader, app: &App) -> Result<Self, Refusal> {
         let engines = app.state::<EngineTypes>();
         let mut out = BTreeMap::new();
@@ -341,8 +343,8 @@ impl MountTable {
         Ok(Self(out))
     }
 
-    /// The mount that answers for `path`, and the rest of the path below it. `path` equal to the mount's path without
-    /// its slash is the mount's root, too.
+    /// Returns the mount that serves `path`, and the remainder of the path. The mount path without its slash also
+    /// matches.
     pub fn resolve<'a>(&self, path: &'a str) -> Option<(&std::sync::Arc<Mount>, &'a str)> {
         // Mounts never nest, so the greatest path that is not after ours is the only candidate but for `a` against `a/`.
         let candidates = self.0.range::<str, _>((std::ops::Bound::Unbounded, std::ops::Bound::Included(path)));
@@ -365,18 +367,18 @@ impl MountTable {
         self.0.get(&format!("{name}/")).map_or(OWN_SCHEME, |mount| mount.scheme())
     }
 
-    /// Whether a URI that begins so can name a secret of the mount with this name. What is there, or not there, is no part of it.
+    /// Returns whether a URI with this scheme can refer to the mount `name`, regardless of what exists there.
     pub fn knows(&self, scheme: &str, name: &str) -> bool {
         let has_uris = self.0.get(&format!("{name}/")).is_none_or(|mount| mount.has_uris());
         has_uris && scheme == self.scheme_of(name)
     }
 
-    /// A mount that stands at, below or above `path` (with trailing slash), so that `path` cannot be one.
+    /// Returns a mount at, below or above `path` (with trailing slash), which prevents mounting there.
     pub fn conflict(&self, path: &str) -> Option<&std::sync::Arc<Mount>> {
         self.0.values().find(|mount| mount.path.starts_with(path) || path.starts_with(mount.path.as_str()))
     }
 
-    /// The move that has this id, if it is remembered.
+    /// Returns the remount with this id, if it is still recorded.
     pub fn moved(&self, id: Id) -> Option<&Move> {
         self.0.values().flat_map(|mount| &mount.moves).find(|moved| moved.id == id)
     }
@@ -392,7 +394,7 @@ pub fn key_of(id: Id) -> Vec<u8> {
     Tenant::DEFAULT.mount(id)
 }
 
-/// Puts a mount in place.
+/// Stores a mount.
 ///
 /// # Errors
 /// Its predecessor cannot be read.
@@ -400,11 +402,11 @@ pub fn put(draft: &mut Draft<'_>, mount: &Mount) -> Result<(), Refusal> {
     Ok(draft.put(Table::Mounts, &key_of(mount.id), Columns::default(), &mount.encode()?)?)
 }
 
-/// That a mount is still what a request found, also after all commands before this one: a write that was on its way while the
-/// mount was closed, moved, raised or removed would end where nobody looks.
+/// Checks that the draft sees the mount as the request found it. Otherwise a write that raced with a close, remount,
+/// upgrade or removal would be stored where it is never read.
 ///
 /// # Errors
-/// It is not: [`Refusal::NoRoute`], [`Refusal::mount_closed`].
+/// The mount has changed: [`Refusal::NoRoute`], [`Refusal::mount_closed`].
 pub fn demand_unchanged(draft: &mut Draft<'_>, found: &Mount) -> Result<(), Refusal> {
     let now = draft.get(Table::Mounts, &key_of(found.id))?.map(|opened| decode(opened.body.expose())).transpose()?;
     let now = now.filter(|now| now.path == found.path).ok_or_else(|| Refusal::NoRoute(found.path.clone()))?;
@@ -420,14 +422,14 @@ pub fn decode(body: &[u8]) -> Result<Mount, Refusal> {
     serde_json::from_slice(body).map_err(|error| Refusal::damaged("mount row", error))
 }
 
-/// `kv_1a2b3c4d`.
+/// Generates a mount accessor such as `kv_1a2b3c4d`.
 pub fn accessor_of(prefix: &str, entropy: &dyn Entropy) -> String {
     let mut random = [0; 4];
     entropy.fill(&mut random);
     format!("{prefix}_{}", hex::encode(random))
 }
 
-/// Mounts as all commands before this one leave them.
+/// Returns all mounts, as seen by the draft.
 pub fn current(draft: &mut Draft<'_>) -> Result<Vec<Mount>, Refusal> {
     let mut out = Vec::new();
     for key in draft.keys_below(Table::Mounts, Tenant::DEFAULT.mounts(), None, usize::MAX >> 1)? {
@@ -441,13 +443,12 @@ pub fn current(draft: &mut Draft<'_>) -> Result<Vec<Mount>, Refusal> {
     Ok(out)
 }
 
-/// The mount at a place, as all commands before this one leave it.
-/// The mount at exactly this path, as the command in progress sees it.
+/// Returns the mount at exactly this path, as seen by the draft.
 pub fn current_at(draft: &mut Draft<'_>, place: &str) -> Result<Option<Mount>, Refusal> {
     Ok(current(draft)?.into_iter().find(|mount| mount.path == place))
 }
 
-/// What the record says of work that the server goes on with by itself.
+/// Returns the audit context for background work on a mount.
 pub fn facts_of_server(worker: &Worker) -> Facts {
     let mut facts = Facts::of_server(&worker.app.barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
@@ -492,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_is_not_set_is_the_systems() {
+    fn unset_lease_ttl_uses_the_system_default() {
         let mut mount = mount("kv/", "kv1");
         mount.max_lease_s = 3600;
         assert_eq!((mount.default_lease(), mount.max_lease()), (SYSTEM_LEASE_S, 3600));
@@ -504,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn of_an_old_row_empty_lists_are_not_shown() {
+    fn empty_lists_of_old_rows_are_omitted() {
         let mut row = serde_json::to_value(mount("sys/", "system")).unwrap();
         row["lists"] = json!({ "allowed_response_headers": [], "audit_non_hmac_request_keys": ["a"] });
         let read = decode(row.to_string().as_bytes()).unwrap();
@@ -515,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_finds_its_mount() {
+    fn resolves_paths_to_mounts() {
         let table = table(&["secret/", "sys/", "team/apps/kv/", "auth/token/"]);
         for (path, mount, rest) in [
             ("secret/data/a", "secret/", "data/a"),

@@ -1,4 +1,4 @@
-//! ACL policies: kept sealed by name, compiled per token.
+//! ACL policies: stored encrypted by name, compiled per token.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::audit::references;
 use crate::error::Refusal;
 
-/// A policy as kept in its row.
+/// A policy as stored in its row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
     /// Name in lower case.
@@ -28,7 +28,7 @@ pub struct Stored {
     pub modified: Timestamp,
     /// Grows with every write.
     pub version: u64,
-    /// Whether a write has named the version that it replaced: somebody has to see versions.
+    /// Whether a write has used check-and-set, so that versions must be reported.
     #[serde(default)]
     pub versioned: bool,
     /// Whether a write must name the version that it replaces.
@@ -46,7 +46,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// The first version of a policy that says only its text.
+    /// Creates version 1 of a policy, with default options.
     pub fn new(name: &str, text: String, now: Timestamp) -> Self {
         Self {
             name: name.to_owned(),
@@ -61,22 +61,22 @@ impl Stored {
         }
     }
 
-    /// Whether it is a name and a text to who wrote it, and nothing more.
+    /// Whether it has only a name and text, and uses no other option.
     pub fn is_plain(&self) -> bool {
         let allows = self.allow_wildcards_in_templates || self.allow_slashes_in_templates;
         !(self.versioned || self.cas_required || self.expires.is_some() || allows)
     }
 
-    /// Whether its end has come.
+    /// Whether it has expired.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|at| now > at)
     }
 
-    /// What it says. A text that no longer parses is unreadable: its rules cannot be told, and denials may be among them.
+    /// Parses the policy. One that no longer parses is marked unreadable, since it may contain denials.
     fn parse(&self) -> Policy {
         let policy = keyward_policy::parse(&self.text).unwrap_or_else(|error| {
             let policy = &self.name;
-            tracing::error!(%policy, %error, "a stored policy does not parse: whoever holds it has no rights");
+            tracing::error!(%policy, %error, "a stored policy does not parse: tokens that have it are denied all access");
             Policy { unreadable: true, ..Policy::default() }
         });
         let Self { expires, allow_wildcards_in_templates, allow_slashes_in_templates, .. } = *self;
@@ -97,7 +97,7 @@ pub fn decode(body: &[u8]) -> Result<Stored, Refusal> {
     serde_json::from_slice(body).map_err(|error| Refusal::damaged("policy row", error))
 }
 
-/// The policy of this name, as all commands before this one leave it; `None` also where its end has come.
+/// Returns the policy as seen by the draft; `None` if it is missing or expired.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -107,7 +107,7 @@ pub fn get(draft: &mut Draft<'_>, name: &str) -> Result<Option<Stored>, Refusal>
     Ok(stored.filter(|stored| !stored.is_expired(draft.now())))
 }
 
-/// Puts a policy in place.
+/// Stores a policy.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -118,10 +118,10 @@ pub fn put(draft: &mut Draft<'_>, stored: &Stored) -> Result<(), Refusal> {
     Ok(draft.put(Table::Policies, &key, columns, &body)?)
 }
 
-/// Reads, opens and parses all policies. One that no longer parses is unreadable, and is logged.
+/// Reads, decrypts and parses all policies. One that no longer parses is logged and marked unreadable.
 ///
 /// # Errors
-/// A row cannot be read or does not open.
+/// A row cannot be read or decrypted.
 pub fn load(keyring: &Keyring, reader: &Reader) -> Result<HashMap<String, Arc<Policy>>, Refusal> {
     let mut out = HashMap::new();
     for row in reader.children(Table::Policies, &Tenant::DEFAULT.policies(), None, usize::MAX).map_err(storage)? {
@@ -132,17 +132,17 @@ pub fn load(keyring: &Keyring, reader: &Reader) -> Result<HashMap<String, Arc<Po
     Ok(out)
 }
 
-/// The first moment at which one of `policies` ends, also where that has passed.
+/// Returns the earliest expiry among `policies`, even if it has passed.
 pub fn first_end(policies: &HashMap<String, Arc<Policy>>) -> Option<Timestamp> {
     policies.values().filter_map(|policy| policy.expires).min()
 }
 
-/// How the audit names a policy.
+/// Returns the audit reference of a policy.
 pub fn reference(keys: &Keys, name: &str) -> String {
     references::reference(keys, references::POLICIES, "", name)
 }
 
-/// Compiles the policies that a token has, for whom it stands for. Names without a policy grant nothing.
+/// Compiles a token's policies for `subject`. Unknown names grant nothing.
 pub fn compile(policies: &HashMap<String, Arc<Policy>>, names: &[&str], subject: &Subject, now: Timestamp) -> Acl {
     if names.contains(&"root") {
         return Acl::root();

@@ -34,7 +34,7 @@ const OWN_PATHS: &str = "sys/quotas/";
 const EXEMPT: [&str; 5] =
     ["sys/generate-root/attempt", "sys/generate-root/update", "sys/health", "sys/seal-status", "sys/unseal"];
 
-/// All quotas and what they share.
+/// All quotas and their shared settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     /// By name.
@@ -43,7 +43,7 @@ pub struct Settings {
     pub exempt: Vec<String>,
     /// Whether refused requests are recorded in the audit.
     pub audit: bool,
-    /// Whether answers carry `X-Ratelimit-…` headers.
+    /// Whether responses carry `X-Ratelimit-…` headers.
     pub headers: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct Quota {
     pub block_s: i64,
 }
 
-/// The quotas in force, with their counters.
+/// The active quotas, with their counters.
 #[derive(Debug)]
 pub struct Quotas {
     /// As stored.
@@ -73,7 +73,7 @@ impl Settings {
     /// Changes the settings within a command.
     ///
     /// # Errors
-    /// What `change` refuses; a member does not know the format.
+    /// The error of `change`, or a member does not support the format.
     pub fn edit(draft: &mut Draft<'_>, change: impl FnOnce(&mut Self) -> Result<(), Refusal>) -> Result<(), Refusal> {
         let before = Self::decode(draft.get(Table::Tenants, ROW)?)?;
         let mut after = before.clone();
@@ -146,7 +146,7 @@ impl Worker {
         self.count(request, &request.path, |quota| request.face != Face::Native || quota.path.is_empty())
     }
 
-    /// Counts a native request against the quota of the path that it stands for.
+    /// Counts a native request against the quota of its equivalent Vault path.
     ///
     /// # Errors
     /// [`Refusal::TooMany`].

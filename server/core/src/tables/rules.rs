@@ -1,11 +1,10 @@
-//! Rules in force: texts in Cedar or JSON, kept with all their versions, the same on every node.
+//! Authorization rules in Cedar or JSON, replicated with their full version history.
 //!
-//! A document is one named text. A change writes what it changes and a record of that: what it costs does not depend on how many
-//! documents there are. The documents of the newest version decide, together with the guards that ship with the program.
+//! A document is one named text. A change writes only the affected documents and a version record, so its cost is
+//! independent of the number of documents. The newest version applies, together with the built-in guards.
 //!
-//! Reading order: [`rows`] (what is kept, and where), [`change`] (the next version), [`drafts`] (changes that wait), [`active`]
-//! (what decides on this node), [`compiler`] (the queue for compiling), [`schemes`]
-//! (mounts that rules name in another way).
+//! [`rows`] has the layout, [`drafts`] the pending changes, [`change`] creates versions, and [`active`] holds the
+//! compiled rules. [`compiler`] queues compilation, and [`schemes`] checks URI schemes against mounts.
 
 pub mod rows;
 
@@ -19,14 +18,14 @@ pub mod compiler;
 
 pub mod schemes;
 
-/// The format of the data from which on there are rules: each member decides by them then.
+/// The first data format with rules. From then on, every member enforces them.
 pub const FORMAT: u32 = 3;
 /// Most documents.
 pub const DOCUMENTS_MAX: usize = 20_000;
 /// Most documents that one change touches.
 pub const CHANGES_MAX: usize = 1000;
-/// Most rules that the documents of one change expand to. Stored documents are not held to it.
+/// Most rules that the documents of one change expand to. Not enforced on stored documents.
 pub const CHANGE_RULES_MAX: usize = 5000;
-/// Most bytes that the documents of one change expand to. Stored documents are not held to it.
+/// Most bytes that the documents of one change expand to. Not enforced on stored documents.
 pub const CHANGE_BYTES_MAX: usize = 4 << 20;
 

@@ -1,4 +1,4 @@
-//! One change: as it is kept, and as it is opened for those who watch.
+//! A change, as buffered and as decoded for watchers.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -10,21 +10,21 @@ use serde::Deserialize;
 use super::place::Place;
 use crate::error::Refusal;
 
-/// Secrets that one command changes and that are looked up. Above it, changes are told without their paths.
+/// Most rows of one command that are resolved to paths. Above this, changes are reported without paths.
 const ROWS_MAX: usize = 512;
-/// What a change takes beside its record and its rows, near enough.
+/// Approximate memory of a change apart from its record and rows.
 const OVERHEAD_BYTES: usize = 300;
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $name:literal;)*) => {
-        /// What happened.
+        /// The kind of a change.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Kind {
             $($(#[$doc])* $kind,)*
         }
 
         impl Kind {
-            /// All of them.
+            /// All kinds.
             pub const ALL: &[Self] = &[$(Self::$kind),*];
 
             /// Its name in the stream.
@@ -42,13 +42,13 @@ kinds! {
     VersionCreated = "version_created";
     /// An alias points to another version, or to none.
     AliasMoved = "alias_moved";
-    /// A version may not be read any more.
+    /// A version was disabled.
     VersionDisabled = "version_disabled";
-    /// It may again.
+    /// A version was enabled again.
     VersionEnabled = "version_enabled";
-    /// Versions were deleted, and can be brought back.
+    /// Versions were soft-deleted.
     SecretDeleted = "secret_deleted";
-    /// They were.
+    /// Versions were undeleted.
     SecretUndeleted = "secret_undeleted";
     /// Versions were destroyed.
     VersionDestroyed = "version_destroyed";
@@ -56,11 +56,11 @@ kinds! {
     SecretDestroyed = "secret_destroyed";
     /// A grant of the watcher's was revoked.
     GrantRevoked = "grant_revoked";
-    /// Other rules are in force.
+    /// A new version of the rules was activated.
     PolicyActivated = "policy_activated";
 }
 
-/// Whether changes are kept of which a record with this name of an event tells.
+/// Returns whether changes with this audit event name are buffered.
 pub(super) fn is_watched(event: &[u8]) -> bool {
     matches!(
         event,
@@ -76,21 +76,21 @@ pub(super) fn is_watched(event: &[u8]) -> bool {
     )
 }
 
-/// A change as it is kept: its audit record, and the rows that say which secret it is about.
+/// A buffered change: its audit record, and the rows that identify its secret.
 pub struct Heard {
-    /// Where it stands in the log.
+    /// Its position in the log.
     pub place: Place,
     record: Box<[u8]>,
     rows: Arc<Rows>,
     told: OnceLock<Option<Told>>,
 }
 
-/// What of a command says which secrets it changes: sealed, as it came.
+/// The still encrypted rows of a command that identify the secrets it changes.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     /// Keys of secrets.
     secrets: Vec<Vec<u8>>,
-    /// Rows that say which path an id stands for.
+    /// Rows that map a secret id to its path.
     places: Vec<Row>,
     /// Whether a secret was removed.
     removes: bool,
@@ -108,14 +108,14 @@ pub struct ChangedSecret {
     pub reference: String,
 }
 
-/// A change, opened.
+/// A decoded change.
 #[derive(Debug)]
 pub struct Told {
-    /// What happened.
+    /// The kind of change.
     pub kind: Kind,
-    /// When.
+    /// The time of the change.
     pub time: String,
-    /// How records call the secret.
+    /// The secret's audit reference.
     pub reference: Option<String>,
     /// The version, if it is about one.
     pub version: Option<u64>,
@@ -127,7 +127,7 @@ pub struct Told {
     pub policy_version: Option<String>,
 }
 
-/// What is read of an audit record.
+/// The audit record fields that are needed here.
 #[derive(Deserialize)]
 struct Record {
     event: String,
@@ -150,7 +150,7 @@ impl Heard {
         Self { place, record: record.into(), rows, told: OnceLock::new() }
     }
 
-    /// The memory that it takes, near enough.
+    /// Returns its approximate size in memory.
     pub(super) fn bytes(&self) -> usize {
         let keys: usize = self.rows.secrets.iter().map(Vec::len).sum();
         let places: usize = self.rows.places.iter().map(|row| row.key.len() + row.body.len()).sum();
@@ -173,7 +173,7 @@ impl Heard {
         Ok(self.rows.found.get_or_init(|| found))
     }
 
-    /// The change without the name of its secret; `None` if it is no event.
+    /// Decodes the change, without the secret's path; `None` if it is not a watchable event.
     pub fn open(&self) -> Option<&Told> {
         self.told.get_or_init(|| self.read()).as_ref()
     }
@@ -196,7 +196,7 @@ impl Heard {
         let is_about = match kind {
             Kind::GrantRevoked => grant.is_some(),
             Kind::PolicyActivated => true,
-            // What a token keeps for itself has no name in records.
+            // Cubbyhole entries have no reference in audit records.
             _ => record.resource_ref.is_some(),
         };
         is_about.then_some(Told {
@@ -229,9 +229,9 @@ impl Rows {
     }
 }
 
-/// Without what it is about.
+/// Omits the contents.
 impl fmt::Debug for Heard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Heard").field("place", &self.place).finish_non_exhaustive()
+        f.debug_struct("BufferedChange").field("position", &self.place).finish_non_exhaustive()
     }
 }

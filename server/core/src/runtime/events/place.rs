@@ -1,4 +1,4 @@
-//! Where a change stands in the log, and how a command says where a secret stands.
+//! The log position of a change, and the marker row that gives a command's secret path.
 
 use std::fmt;
 
@@ -7,17 +7,17 @@ use keyward_state::{Columns, Draft};
 
 use crate::error::Refusal;
 
-/// Where a change stands in the log: the same on all nodes. As text it is the id of an event.
+/// The position of a change in the log, the same on all nodes. Its text form is the event id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Place {
     /// The entry.
     pub index: u64,
-    /// Which of its audit records tells of the change, beginning with 1.
+    /// The number of the change's audit record within the entry, starting at 1.
     pub nth: u32,
 }
 
 impl Place {
-    /// Behind all of an entry.
+    /// Returns the position after all changes of an entry.
     pub const fn end_of(index: u64) -> Self {
         Self { index, nth: u32::MAX }
     }
@@ -36,14 +36,14 @@ impl fmt::Display for Place {
     }
 }
 
-/// The key of the row that says it. Always the same one, and never there.
+/// The fixed key of the marker row, which is never present in the state.
 const KEY: Id = Id::ZERO;
 
-/// Says in a command which secret it is about, where no row of it will tell: one that is removed, or has no id. It is a row that
-/// comes and goes with the command, so that whoever hears of that can open it, and nothing stays.
+/// Records a secret's path in a command that has no other row with it, because the secret is removed or has no id. The
+/// command adds and removes a marker row, so observers can decrypt it and nothing is stored.
 ///
 /// # Errors
-/// The row cannot be looked for.
+/// The row cannot be read.
 pub fn tell_place(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
     draft.put(Table::SecretIds, &KEY.0, Columns::default(), &[&mount.0[..], path.as_bytes()].concat())?;
     Ok(draft.remove(Table::SecretIds, &KEY.0)?)

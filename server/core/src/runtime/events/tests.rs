@@ -20,7 +20,7 @@ fn places(news: &News) -> Vec<String> {
 }
 
 #[test]
-fn a_place_reads_back() {
+fn position_round_trips() {
     for (text, place) in [("7", Place::end_of(7)), ("7.1", Place { index: 7, nth: 1 })] {
         assert_eq!((Place::parse(text), place.to_string().as_str()), (Some(place), text));
     }
@@ -31,7 +31,7 @@ fn a_place_reads_back() {
 }
 
 #[test]
-fn a_change_has_the_same_place_on_all_nodes_and_nobody_misses_one() {
+fn positions_match_across_nodes_and_no_change_is_missed() {
     let entries = [
         (
             10,
@@ -54,7 +54,7 @@ fn a_change_has_the_same_place_on_all_nodes_and_nobody_misses_one() {
     let some = events.after(Place::end_of(9), 2);
     assert_eq!((some.upto.to_string(), places(&events.after(some.upto, 9))), ("12.1".into(), vec!["12.2".into()]));
 
-    // One that starts with the first two in its state finds them in its log.
+    // A node that starts with the first two entries applied finds them in its log.
     let started = Events::default();
     started.hear(12, &entries[2].1);
     let held = |range: RangeInclusive<u64>| {
@@ -81,7 +81,7 @@ fn a_change_has_the_same_place_on_all_nodes_and_nobody_misses_one() {
 }
 
 #[test]
-fn what_is_too_old_is_let_go_and_told_so() {
+fn evicted_changes_are_reported_as_a_gap() {
     let events = Events::default();
     let long = "x".repeat(BYTES_MAX / 4);
     for index in 1..=5 {
@@ -94,7 +94,7 @@ fn what_is_too_old_is_let_go_and_told_so() {
 }
 
 #[test]
-fn one_subject_has_so_many_streams() {
+fn limits_streams_per_subject() {
     let events = Events::default();
     assert!((0..STREAMS_MAX).all(|_| events.admit(b"a")) && !events.admit(b"a") && events.admit(b"b"));
     events.leave(b"a");

@@ -8,10 +8,10 @@ use keyward_model::Timestamp;
 
 use super::Quota;
 
-/// Source addresses that one quota counts apart. Further ones share a window.
+/// Most source addresses that one quota tracks separately. Further ones share a window.
 const SOURCES_MAX: usize = 16_384;
 
-/// What a quota says about one request.
+/// The quota status of one request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
     /// Whether the request is over the rate.
@@ -22,9 +22,9 @@ pub struct Usage {
     pub remaining: u32,
     /// Seconds until the next window.
     pub reset_s: u32,
-    /// Whether a refusal is recorded in the audit.
+    /// Whether a rejection is audited.
     pub audit: bool,
-    /// Whether the answer shows these numbers.
+    /// Whether the response includes these numbers.
     pub headers: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The rules in force, as this node decides by them.
+//! The active rules, compiled on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use keyward_state::tenant::Tenant;
 use super::rows::{self, DOCUMENTS, Place, Seen, Standing, Text};
 use crate::error::Refusal;
 
-/// Versions that are gone through one by one; where more are missing, all documents are looked at.
+/// Most versions that are loaded incrementally. Beyond this, all documents are scanned.
 const STEPS_MAX: u64 = 1000;
 
 /// The documents of one version, and the rules in them.
@@ -18,29 +18,29 @@ const STEPS_MAX: u64 = 1000;
 pub struct Active {
     /// The version; 0 before the first.
     pub version: u64,
-    /// What the rules say. `None` if a document cannot be read, so that nobody knows what it forbids: then all is refused.
+    /// The compiled rules. `None` if a document is unreadable; everything is then denied, since it may forbid anything.
     pub set: Option<RuleSet>,
     /// By name.
     pub documents: BTreeMap<String, Loaded>,
-    /// What tells the newest version from another of the same number, of a state that was restored.
+    /// Distinguishes this version from one with the same number in a restored state.
     stamp: Option<rows::Version>,
     /// Documents that this node compiled for the next version, by name, each with its text.
     precompiled: ArcSwap<BTreeMap<String, (Text, Loaded)>>,
 }
 
-/// A document in force.
+/// An active document.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// Where its text lies.
+    /// The location of its text.
     pub place: Place,
-    /// How it is written.
+    /// Its language.
     pub language: Language,
     /// Its rules; `None` if this release cannot read them.
     pub rules: Option<Arc<Compiled>>,
 }
 
 impl Active {
-    /// The rules as they stand in the state. Of those that `before` has only what changed is read.
+    /// Loads the active rules, reading only what changed since `before`.
     ///
     /// # Errors
     /// A row cannot be read.
@@ -60,7 +60,7 @@ impl Active {
         Ok(Arc::new(Self { version, set: set(&documents, strict), documents, stamp, precompiled: ArcSwap::default() }))
     }
 
-    /// What the next version would be, in which these documents are others, or are gone.
+    /// Returns the next version, with these documents replaced or removed.
     #[must_use]
     pub fn changed(&self, changes: BTreeMap<String, Option<Loaded>>, strict: bool) -> Self {
         let mut documents = self.documents.clone();
@@ -96,7 +96,7 @@ impl Active {
         })
     }
 
-    /// Its documents with those of these names as they are now.
+    /// Returns the documents, with those in `names` reloaded.
     fn with(&self, seen: &mut Seen<'_>, names: &BTreeSet<String>) -> Result<BTreeMap<String, Loaded>, Refusal> {
         let mut documents = self.documents.clone();
         for name in names {
@@ -108,7 +108,7 @@ impl Active {
         Ok(documents)
     }
 
-    /// Whether nothing in it can refuse or permit anything.
+    /// Whether the rules can neither deny nor permit anything.
     pub fn is_silent(&self) -> bool {
         self.set.as_ref().is_some_and(RuleSet::is_silent)
     }
@@ -124,7 +124,7 @@ fn home(strict: bool) -> Home {
     Home { tenant: Tenant::DEFAULT.name().to_owned(), suspended: false, strict }
 }
 
-/// Names of the documents that changed since `before`; `None` if that cannot be told, or takes longer than to look at all.
+/// Returns the names of documents changed since `before`; `None` if that is unknown or a full scan is faster.
 fn changed(seen: &mut Seen<'_>, before: &Active, now: u64) -> Result<Option<BTreeSet<String>>, Refusal> {
     let known = rows::version(seen, before.version)? == before.stamp;
     if !known || now < before.version || now - before.version > STEPS_MAX {
@@ -138,7 +138,7 @@ fn changed(seen: &mut Seen<'_>, before: &Active, now: u64) -> Result<Option<BTre
     Ok(Some(names))
 }
 
-/// All documents in force. Those that stand in `known` are not read again.
+/// Loads all active documents, reusing those in `known`.
 fn all(seen: &mut Seen<'_>, known: &BTreeMap<String, Loaded>) -> Result<BTreeMap<String, Loaded>, Refusal> {
     let standing: Vec<Standing> = seen.below(&DOCUMENTS.0, None, usize::MAX)?;
     let mut documents = BTreeMap::new();
@@ -171,10 +171,11 @@ impl Loaded {
 }
 
 impl Text {
-    /// A document with what its short names mean now, and its rules. `scheme_of` tells the scheme of a mount.
+    /// Compiles a document and records the mount schemes that its short names resolve to. `scheme_of` returns a mount's
+    /// scheme.
     ///
     /// # Errors
-    /// All that is wrong with it.
+    /// All faults in the document.
     pub fn of(
         document: Document,
         revision: u64,
@@ -191,7 +192,7 @@ impl Text {
         Ok((Self { document, mounts: asked.into_inner() }, compiled))
     }
 
-    /// The rules in it, as they were read when it was written.
+    /// Compiles the text with the mount schemes recorded when it was written.
     fn compile(&self, revision: u64) -> Result<Compiled, Vec<Fault>> {
         let scheme_of = |mount: &str| self.mounts.get(mount).cloned();
         Compiled::read(&self.document, &Site { tenant: Tenant::DEFAULT.name(), revision, scheme_of: &scheme_of })

@@ -1,4 +1,4 @@
-//! The next version of the rules.
+//! Creates new versions of the rules.
 
 use std::collections::BTreeMap;
 
@@ -13,32 +13,32 @@ use crate::audit::record::Hashes;
 use crate::error::{Problem, Refusal};
 use crate::formats;
 
-/// What becomes of a document.
+/// A change to one document.
 #[derive(Clone, Debug)]
 pub enum Edit {
-    /// It gets this text.
+    /// Sets its text.
     Write(Text),
-    /// It gets a text that it had before.
+    /// Restores an earlier text.
     Restore(Place),
-    /// It goes.
+    /// Removes it.
     Remove,
 }
 
-/// Who makes a version, and from what.
+/// The author, origin and reason of a version.
 #[derive(Clone, Debug)]
 pub struct Maker {
-    /// The name of who puts it in force.
+    /// The name of the caller who activates it.
     pub by: String,
-    /// Where it comes from.
+    /// The draft or rollback that it comes from.
     pub origin: Origin,
-    /// Why, if that was said.
+    /// The stated reason, if any.
     pub reason: Option<String>,
 }
 
-/// Puts the version after `base` in force, in which these documents are changed. An edit that changes nothing is left out.
+/// Activates the version after `base`, with these edits. Edits that change nothing are omitted.
 ///
 /// # Errors
-/// `POLICY_VERSION_CONFLICT`: `base` is not in force any more. Too many documents. Some member runs a release without rules.
+/// `POLICY_VERSION_CONFLICT` if `base` is no longer active; too many documents; a member runs a release without rules.
 pub fn apply(
     draft: &mut Draft<'_>,
     base: u64,
@@ -92,10 +92,10 @@ pub fn apply(
     Ok(version)
 }
 
-/// What has to be changed so that the documents of version `from` are those of version `to` again.
+/// Returns the edits that roll version `from` back to version `to`.
 ///
 /// # Errors
-/// `None` of the versions in between may be missing; a row cannot be read.
+/// A version in between is missing, or a row cannot be read.
 pub fn back(rows: &mut impl Rows, from: u64, to: u64) -> Result<BTreeMap<String, Edit>, Refusal> {
     let mut edits = BTreeMap::new();
     for number in (to + 1..=from).rev() {
@@ -149,7 +149,7 @@ impl Version {
 }
 
 impl Hashes {
-    /// Of a change that is not made yet.
+    /// Computes the hashes of a pending change.
     pub fn of(edits: &BTreeMap<String, Edit>, base: &Active) -> Self {
         let before = edits.keys().filter_map(|name| Some((&**name, &*base.documents.get(name)?.place.sha256)));
         let after: Vec<_> = edits

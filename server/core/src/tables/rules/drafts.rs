@@ -1,4 +1,4 @@
-//! Changes that wait to be put in force.
+//! Drafts: rule changes that await activation.
 
 use keyward_cedar::Document;
 use keyward_model::event::Ulid;
@@ -13,9 +13,9 @@ use crate::formats;
 
 /// Most drafts at once.
 const DRAFTS_MAX: usize = 100;
-/// Seconds that a draft waits before it may be dropped for a new one.
+/// Age in seconds after which a draft may be evicted for a new one.
 const WAITS_S: i64 = 7 * 86_400;
-/// What ids of drafts begin with.
+/// The prefix of draft ids.
 const PREFIX: &str = "pd_";
 
 /// A draft.
@@ -25,21 +25,21 @@ pub struct Proposal {
     pub id: String,
     /// The version that it was written for.
     pub base_version: u64,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// The name of who made it.
+    /// The author's name.
     pub by: String,
-    /// What it changes.
+    /// The proposed changes.
     pub changes: Vec<Wanted>,
 }
 
-/// What is wanted of a document.
+/// A proposed change to one document.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wanted {
-    /// This text.
+    /// Writes this document.
     Write(Document),
-    /// That the one with this name goes.
+    /// Removes the document with this name.
     Remove(String),
 }
 
@@ -53,7 +53,7 @@ impl Wanted {
     }
 }
 
-/// Keeps a draft. The oldest of those that nobody touched for a week make room for it.
+/// Stores a draft. At the limit, the oldest is evicted if it is over a week old.
 ///
 /// # Errors
 /// There are too many. Some member runs a release without rules.
@@ -65,7 +65,7 @@ pub fn add(draft: &mut Draft<'_>, base_version: u64, by: &str, changes: Vec<Want
         let oldest = keys.first().map(|key| rows::get::<Proposal>(draft, key)).transpose()?.flatten();
         match oldest.filter(|oldest| oldest.created.plus_seconds(WAITS_S) < draft.now()) {
             Some(oldest) => remove(draft, &oldest.id)?,
-            None => return Err(Refusal::explained(Problem::INVALID_FIELD, "100 drafts wait already: withdraw some")),
+            None => return Err(Refusal::explained(Problem::INVALID_FIELD, "100 drafts are already pending: withdraw some")),
         }
     }
     let id = Ulid::new(draft.now(), draft.entropy()).text();
@@ -85,7 +85,7 @@ pub fn find(rows: &mut impl Rows, id: &str) -> Result<Proposal, Refusal> {
     found.ok_or(Refusal::Problem(Problem::POLICY_NOT_FOUND))
 }
 
-/// Takes a draft away.
+/// Removes a draft.
 ///
 /// # Errors
 /// The row cannot be read.

@@ -1,14 +1,14 @@
-//! What is kept of rules, and where it lies in its table.
+//! The stored types and row layout of rules.
 //!
 //! | row | key | body |
 //! |---|---|---|
 //! | number of the newest version | [`HEAD`] | [`Head`] |
-//! | document | [`DOCUMENTS`], sealed name | [`Standing`]: where its text lies |
-//! | text | [`TEXTS`], version, place in it | [`Text`] |
+//! | document | [`DOCUMENTS`], sealed name | [`DocumentEntry`]: the location of its text |
+//! | text | [`TEXTS`], version, index in it | [`Text`] |
 //! | version | [`VERSIONS`], its number | [`Version`] |
 //! | draft | [`DRAFTS`], its id | [`Proposal`](super::drafts::Proposal) |
 //!
-//! Texts and versions never change, so that any version can be put in force again.
+//! Texts and versions never change, so that any version can be activated again.
 
 use std::collections::BTreeMap;
 
@@ -24,18 +24,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Refusal;
 
-/// The key of the row that says which version is the newest.
+/// The key of the row with the newest version number.
 pub const HEAD: &[u8; 16] = b"cedar-rules-head";
-/// Under which the names of documents are sealed.
+/// Namespace of encrypted document names.
 pub const DOCUMENTS: Id = Id(*b"cedar-rule-names");
-/// What the keys of texts begin with.
+/// Key prefix of texts.
 pub const TEXTS: &[u8; 16] = b"cedar-rule-texts";
-/// What the keys of versions begin with.
+/// Key prefix of versions.
 pub const VERSIONS: &[u8; 16] = b"cedar-rules-vers";
-/// What the keys of drafts begin with.
+/// Key prefix of drafts.
 pub const DRAFTS: &[u8; 16] = b"cedar-rule-draft";
 
-/// The newest version, which is in force.
+/// The newest version, which is the active one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Head {
     /// Its number.
@@ -44,28 +44,28 @@ pub struct Head {
     pub documents: usize,
 }
 
-/// Where a text lies, and its hash.
+/// The location and hash of a text.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Place {
-    /// The version that brought it.
+    /// The version that added it.
     pub version: u64,
-    /// Which one of that version's.
+    /// Its index within that version.
     pub at: u32,
     /// SHA-256 of the text, in hex.
     pub sha256: String,
 }
 
-/// A document in force.
+/// The entry of an active document.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Standing {
     /// Its name.
     pub name: String,
-    /// Where its text lies.
+    /// The location of its text.
     pub place: Place,
 }
 
-/// A text as it was given, with what its short names meant then: it is read in the same way on each node, and after a change of
-/// mounts.
+/// A submitted text with the mount schemes of that time, so that it compiles identically on every node and after mounts
+/// change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Text {
     /// The document.
@@ -74,18 +74,18 @@ pub struct Text {
     pub mounts: BTreeMap<String, String>,
 }
 
-/// What one change did.
+/// The record of one change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Version {
     /// From 1.
     pub number: u64,
-    /// When it was put in force.
+    /// When it was activated.
     pub at: Timestamp,
-    /// The name of who did that.
+    /// The name of the caller who activated it.
     pub by: String,
     /// Where it came from.
     pub origin: Origin,
-    /// Why, if that was said.
+    /// The stated reason, if any.
     pub reason: Option<String>,
     /// The documents that differ from the version before, by name.
     pub changes: Vec<Changed>,
@@ -112,12 +112,12 @@ pub struct Changed {
     pub after: Option<Place>,
 }
 
-/// Rows of rules, as a request or a decision sees them.
+/// Read access to the rule rows, from a reader or a draft.
 pub trait Rows {
-    /// The row with this key, opened.
+    /// Reads and decrypts a row.
     ///
     /// # Errors
-    /// It cannot be read or does not open.
+    /// It cannot be read or decrypted.
     fn row(&mut self, key: &[u8]) -> Result<Option<Opened>, Refusal>;
 }
 
@@ -127,11 +127,11 @@ impl Rows for Draft<'_> {
     }
 }
 
-/// The state as one thread reads it.
+/// A view of the applied state through one thread's reader.
 pub struct Seen<'a> {
-    /// Opens the rows.
+    /// Decrypts the rows.
     pub keyring: &'a Keyring,
-    /// Sees one state.
+    /// Reads a consistent state.
     pub reader: &'a Reader,
 }
 
@@ -143,7 +143,7 @@ impl Rows for Seen<'_> {
 }
 
 impl Seen<'_> {
-    /// At most `limit` rows whose key begins so and comes after `after`, by key, with their keys.
+    /// Returns up to `limit` decoded rows with this prefix after the key `after`, in key order.
     ///
     /// # Errors
     /// They cannot be read.
@@ -160,7 +160,7 @@ impl Seen<'_> {
 
 impl std::fmt::Debug for Seen<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Seen").finish_non_exhaustive()
+        f.debug_struct("RulesView").finish_non_exhaustive()
     }
 }
 
@@ -180,7 +180,7 @@ pub fn version(rows: &mut impl Rows, number: u64) -> Result<Option<Version>, Ref
     get(rows, &key_of_version(number))
 }
 
-/// The text that lies there.
+/// Returns the text at `location`.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -188,7 +188,7 @@ pub fn text(rows: &mut impl Rows, place: &Place) -> Result<Text, Refusal> {
     get(rows, &key_of_text(place))?.ok_or_else(|| Refusal::internal("a document whose text is gone"))
 }
 
-/// The document in force with this name.
+/// Returns the active document with this name.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -205,7 +205,7 @@ pub fn get<T: DeserializeOwned>(rows: &mut impl Rows, key: &[u8]) -> Result<Opti
     rows.row(key)?.map(|opened| decode(&opened)).transpose()
 }
 
-/// Puts a row in place.
+/// Stores a row.
 ///
 /// # Errors
 /// Its predecessor cannot be read.

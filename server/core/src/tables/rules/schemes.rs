@@ -1,5 +1,7 @@
-//! Rules name secrets by their URIs, which begin with the scheme of the mount. A rule with another scheme is about no secret, and
-//! what it forbids would be allowed: neither such a rule is put in force, nor a mount that makes one of it.
+//! Checks that the URIs in rules use the scheme of their mount.
+//!
+//! A rule with another scheme matches no secret, so what it forbids would be allowed. Such rules are rejected, as are
+//! mounts that would make an active rule mismatch.
 
 use super::active::Active;
 use super::rows::{self, Seen, Text};
@@ -8,7 +10,7 @@ use crate::error::Refusal;
 /// A URI in a document whose scheme is not that of its mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Misnamed {
-    /// Where it stands in the text, in bytes; `None` where a short name means it.
+    /// Its byte offset in the text; `None` if it comes from a short name.
     pub at: Option<usize>,
     /// The mount.
     pub mount: String,
@@ -18,7 +20,7 @@ pub struct Misnamed {
     pub own: String,
 }
 
-/// The first such URI in a document. `scheme_of` tells the scheme of a mount, if there is one of this name.
+/// Returns the first mismatched URI in a document. `scheme_of` returns the scheme of a mount, if it exists.
 pub fn misnamed(text: &Text, scheme_of: &dyn Fn(&str) -> Option<String>) -> Option<Misnamed> {
     let differs = |at, mount: &str, named: &str| {
         let own = scheme_of(mount).filter(|own| own != named)?;
@@ -40,7 +42,7 @@ fn uris(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
 }
 
 impl Active {
-    /// Makes sure that a mount can have this scheme: no document in force names its secrets by another one.
+    /// Checks that no active document refers to this mount by another scheme.
     ///
     /// # Errors
     /// One does; or a row cannot be read.
@@ -67,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scheme_that_is_not_the_mounts_is_found() {
+    fn finds_mismatched_schemes() {
         let scheme_of = |mount: &str| match mount {
             "secret" => Some("keyward+kv2".to_owned()),
             "legacy" => Some("openbao+kv2".to_owned()),
