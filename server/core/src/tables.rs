@@ -96,7 +96,7 @@ impl Worker {
         let (reader, enforcement) = (self.reader(), &app.config.enforcement);
         let format = formats::load(&keyring, reader)?;
         formats::check(format).inspect_err(|why| app.fail(why)).map_err(|why| Refusal::Unavailable(why.into()))?;
-        // What did not change is not read again.
+        // Unchanged tables are not read again.
         let before = cache.current.load_full();
         let mounts = match before.as_ref().filter(|before| before.mounts_generation == mounts_generation) {
             Some(before) => Arc::clone(&before.mounts),

@@ -47,7 +47,7 @@ impl Done {
         let version = self.version.map(|number| format!(", version {number}")).unwrap_or_default();
         let (at, request) = (self.at.rfc3339(), Id(self.request).to_uuid());
         format!(
-            "this request was taken before ({at}, request {request}{version}): nothing was done again, and its answer is not kept"
+            "this request was taken before ({at}, request {request}{version}): nothing was done again, and its response was not stored"
         )
     }
 }

@@ -23,7 +23,7 @@ pub struct Question<'a> {
     pub selector: Option<Selector>,
     /// The stated purpose.
     pub purpose: Option<&'a str>,
-    /// What the sender proved on this request.
+    /// The proof of possession on this request.
     pub sender: Sender,
     /// The equivalent operation and path of the Vault API, which ACL policies evaluate.
     pub acl: (Operation, Cow<'a, str>),

@@ -175,8 +175,8 @@ impl App {
         }
         if self.damage.get() == 0 && !self.barrier.node().is_alone() {
             tracing::error!(
-                "data of this node is damaged: it leaves the lead to others until its next start; let a new node take its \
-                 place (`keyward operator join-token -replace=NODE`)"
+                "data of this node is damaged: it will not be the leader until its next start; replace it with a new \
+                 node (`keyward operator join-token -replace=NODE`)"
             );
         }
         self.damage.note();

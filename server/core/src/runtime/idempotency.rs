@@ -20,7 +20,7 @@ use crate::runtime::worker::Worker;
 
 /// Lifetime of an idempotency record, in seconds.
 pub const KEPT_S: i64 = 600;
-/// The text that identifies the error response to a repeated request.
+/// The text that identifies the error response to a repeated request. Nodes match it, so it must not change.
 const TAKEN: &[u8] = b"taken before";
 
 /// Identifies a repeated request by its caller, key and content.

@@ -30,7 +30,7 @@ struct Auth<'a> {
 }
 
 impl Token {
-    /// Builds the `auth` response. `client_token` is empty if only the accessor is known; `identity_policies` are
+    /// Builds the `auth` response. `shown` is the token itself, empty if only the accessor is known; `identity_policies` are
     /// inherited from the entity.
     pub fn shown(&self, shown: &str, ttl_s: i64, identity_policies: &[String]) -> Answer {
         let auth = Auth {
