@@ -1,4 +1,4 @@
-//! What a caller may do: ACL policies, Cedar rules, and the authorization for one operation on one secret.
+//! Authorization: ACL policies, Cedar rules, and the authorization for one operation on one secret.
 
 pub mod decision;
 pub mod grants;

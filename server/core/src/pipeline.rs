@@ -1,4 +1,4 @@
-//! The way from a request to a response: routing, the policy enforcement point, and the interfaces of handlers.
+//! The request pipeline: routing, the policy enforcement point (PEP), and the interfaces for handlers.
 
 pub mod context;
 pub mod endpoint;

@@ -1,10 +1,11 @@
-//! The decision about a secret: the one place where ACL policies and Cedar rules meet.
+//! Authorization decisions about secrets: the only place where ACL policies and Cedar rules are combined.
 //!
-//! ACL policies permit or do not; rules permit, forbid or say nothing. A [`Question`] is allowed if the tenant may use the mount,
-//! no rule forbids it, no ACL policy says `deny`, and one of the two sources permits it. A rule permits an action on whichever
-//! route, so a `deny` on the usual route of that action holds against it on all of them.
-//! The [`Ruling`] also has what the
-//! permitting rules demand. Where there are no rules, ACL policies decide alone, and nothing here is looked at.
+//! An ACL policy allows a request or does not; a rule permits it, forbids it or does not apply. A [`Question`] is
+//! allowed if the tenant may use the mount, no rule forbids it, no ACL policy has `deny`, and at least one of the two
+//! sources permits it. A rule permits an action on every route, so a `deny` on the action's usual route overrides the
+//! rule on all routes.
+//!
+//! The [`Ruling`] also contains the obligations of the permitting rules. Without rules, ACL policies decide alone.
 
 mod obligations;
 
@@ -35,21 +36,21 @@ use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 use crate::tables::rules::active::Active;
 
-/// What comes out.
+/// The result of an authorization decision.
 #[derive(Clone, Debug)]
 pub struct Ruling {
-    /// Whether it may be done, and if not, why.
+    /// Whether the request is allowed, or the reason for the denial.
     pub outcome: Outcome,
-    /// What the rules said; `None` where there are none to ask.
+    /// The decision of the rules; `None` if they were not evaluated.
     pub rules: Option<Box<Decision>>,
-    /// The version of the rules; 0 before the first.
+    /// The version of the rule set; 0 before the first one.
     pub rules_version: u64,
-    /// The request that it is about, and when that came in.
+    /// The id and arrival time of the request.
     request: (Id, Timestamp),
 }
 
 impl Question<'static> {
-    /// About what a URI names.
+    /// Builds the question for the secret that a URI names.
     pub fn of_uri(uri: &SecretUri, action: Action) -> Self {
         let (mount, path) = (uri.mount().to_owned(), uri.stored_path());
         let acl = equivalent(action, &mount, &path);
@@ -68,7 +69,7 @@ impl Question<'static> {
 }
 
 impl<'a> Question<'a> {
-    /// About what a path of Vault's API means; `None` if that is no secret.
+    /// Builds the question for a Vault API path; `None` if the path does not refer to a secret.
     pub fn at(mounts: &MountTable, operation: Operation, path: &'a str) -> Option<Self> {
         let (mount, below) = mounts.resolve(path)?;
         let verb = if operation == Operation::Create { Operation::Update } else { operation };
@@ -86,7 +87,7 @@ impl<'a> Question<'a> {
         })
     }
 
-    /// The kind of place that it is about; `None` where nothing can lie, so that there is nothing to decide.
+    /// Returns the Cedar resource; `None` if no secret can exist at the path, so there is nothing to decide.
     fn resource<'r>(&self, place: Place<'r>, attributes: &'r Attributes) -> Option<Resource<'r>> {
         let is_folder = self.path.is_empty() || self.path.ends_with('/');
         match self.action {
@@ -99,7 +100,7 @@ impl<'a> Question<'a> {
     }
 }
 
-/// The operation and path of a KV version 2 mount that mean the same as an action on a secret.
+/// Returns the KV version 2 operation and path that are equivalent to an action on a secret.
 fn equivalent(action: Action, mount: &str, path: &str) -> (Operation, String) {
     let (family, operation) = match action {
         Action::ReadMetadata => ("metadata", Operation::Read),
@@ -127,25 +128,25 @@ fn equivalent(action: Action, mount: &str, path: &str) -> (Operation, String) {
 }
 
 impl Ruling {
-    /// Whether it may be done.
+    /// Whether the request is allowed.
     pub fn is_allowed(&self) -> bool {
         self.outcome == Outcome::Allowed
     }
 
-    /// Itself, if it may be done.
+    /// Returns the ruling if it allows the request.
     ///
     /// # Errors
-    /// As the native face says it.
+    /// The denial, as the native API reports it.
     pub fn demand(self) -> Result<Self, Refusal> {
         self.outcome.refusal(Face::Native).map_or(Ok(self), Err)
     }
 
-    /// The bounds that rules put on a grant; `None` where no rule permits, but an ACL policy.
+    /// The limits that rules put on a grant; `None` unless a rule permits the request.
     pub fn terms(&self) -> Option<Terms> {
         self.rules.as_ref().filter(|rules| rules.effect == Effect::Permit).map(|rules| rules.terms)
     }
 
-    /// What the permitting rules demand. All of it can be met: where it could not, nothing is allowed.
+    /// The obligations of the permitting rules. All can be met, since the request is denied otherwise.
     pub fn obligations(&self) -> &[Obligation] {
         self.rules.as_ref().map_or(&[], |rules| &rules.obligations)
     }
@@ -161,8 +162,8 @@ impl Ruling {
     }
 }
 
-/// The id of the decision about a request that came in `at` this moment. It is worked out from the request's id, so that it costs
-/// nothing where nobody asks for it.
+/// Returns the decision id for a request received `at` the given time. It is derived from the request id, so it costs
+/// nothing unless it is needed.
 pub fn id(request: Id, at: Timestamp) -> String {
     let mut random = [0; 10];
     random.copy_from_slice(&request.0[..10]);
@@ -170,10 +171,10 @@ pub fn id(request: Id, at: Timestamp) -> String {
 }
 
 impl Worker {
-    /// Decides whether a session may do something with a secret.
+    /// Decides whether a session may perform an action on a secret.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read. That it may not is no error here.
+    /// The server is sealed, or a row cannot be read. A denial is not an error.
     pub fn rule(&self, session: &Session, request: &Request, question: &Question<'_>) -> Result<Ruling, Refusal> {
         let (rights, tables) = (self.rights(session)?, self.tables()?);
         let (operation, path) = (question.acl.0, &*question.acl.1);
@@ -196,26 +197,27 @@ impl Worker {
     }
 }
 
-/// What has a say beside ACL policies, for one caller.
+/// Evaluates the Cedar rules and the tenant's allowed mounts for one caller.
 #[derive(Clone, Copy, Debug)]
 pub struct Others<'a> {
-    /// Finds what rules ask of a secret, and counts.
+    /// Reads the attributes of secrets and updates the metrics.
     pub worker: &'a Worker,
-    /// All mounts.
+    /// The mount table.
     pub mounts: &'a MountTable,
-    /// The rules.
+    /// The active rules.
     pub rules: &'a Active,
-    /// Who asks.
+    /// The caller.
     pub principal: &'a Principal,
-    /// Their ACL policies.
+    /// The caller's ACL policies.
     pub acl: &'a Acl,
 }
 
 impl Others<'_> {
-    /// The outcome of a request, given what ACL policies say, and what the rules said if they were asked. It is counted.
+    /// Combines the ACL verdict with the rules and updates the metrics. Returns the outcome, and the decision of the
+    /// rules if they were evaluated.
     ///
     /// # Errors
-    /// Sealed, or the secret's row cannot be read.
+    /// The server is sealed, or the secret's row cannot be read.
     pub fn weigh(
         &self,
         acl: &Verdict<'_>,
@@ -233,16 +235,16 @@ impl Others<'_> {
             counts.would_deny.add(decision.would_deny.len());
             if !decision.errors.is_empty() {
                 counts.failed.note();
-                tracing::error!(rules = ?decision.errors, "rules fail where they are asked, so the request is refused: mend them");
+                tracing::error!(rules = ?decision.errors, "rule evaluation failed, so the request is denied: fix the rules");
             }
         }
         Ok((outcome, decision))
     }
 
-    /// The same for what nobody does: to find out what would come of it.
+    /// Like [`RuleEvaluator::evaluate`], but for a hypothetical request: no metrics are updated.
     ///
     /// # Errors
-    /// As [`Others::weigh`].
+    /// See [`RuleEvaluator::evaluate`].
     pub fn consider(
         &self,
         acl: &Verdict<'_>,
@@ -256,7 +258,8 @@ impl Others<'_> {
         })
     }
 
-    /// The path on which an ACL policy denies the values or the metadata that a question is about, whichever route it came by.
+    /// Returns the path on which an ACL policy denies the secret's values or metadata, regardless of the request's
+    /// route.
     pub fn denied_route(&self, question: &Question<'_>) -> Option<String> {
         let families: &[&str] = match question.action {
             _ if question.path.is_empty() && question.action != Action::List => &[],
@@ -288,7 +291,7 @@ impl Others<'_> {
         }
     }
 
-    /// Asks the rules, if they have a say.
+    /// Calls `query` with the rule set and the Cedar request, if rules apply.
     fn ask<T>(
         &self,
         request: Option<&Request>,
@@ -309,7 +312,7 @@ impl Others<'_> {
         let scheme = self.mounts.scheme_of(&question.mount);
         let resource = question.resource(Place { scheme, mount: &mount, path: &path }, &attributes);
         let Some(resource) = resource else { return Ok(Said::Nothing) };
-        // A document that cannot be read may forbid anything.
+        // Fail closed: a rule document that cannot be read might forbid anything.
         let Some(rules) = &self.rules.set else { return Ok(Said::Refused(Outcome::Forbidden)) };
         let circumstances = &circumstances(app.barrier.now(), request, question);
         let (principal, action) = (self.principal, question.action);
@@ -323,13 +326,13 @@ impl Others<'_> {
     }
 }
 
-/// What comes of asking the rules.
+/// The result of evaluating the rules.
 enum Said<T> {
-    /// They have no say there.
+    /// Rules do not apply to this path.
     Nothing,
-    /// It is refused without them.
+    /// The request is denied without evaluating them.
     Refused(Outcome),
-    /// Their answer.
+    /// The result of the evaluation.
     This(T),
 }
 
@@ -337,7 +340,7 @@ fn of_acl(verdict: &Verdict<'_>) -> Outcome {
     if verdict.allowed { Outcome::Allowed } else { Outcome::NotPermitted }
 }
 
-/// What is known of the moment, the request and what it names.
+/// Builds the Cedar context from the time, the request and the selected key and version.
 fn circumstances<'a>(now: Timestamp, request: Option<&'a Request>, question: &'a Question<'_>) -> Circumstances<'a> {
     let (pinned, alias) = match &question.selector {
         None => (false, Some("current")),

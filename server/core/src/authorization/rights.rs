@@ -1,4 +1,4 @@
-//! What a caller may do: the one answer to every question "may they".
+//! A caller's rights: the single entry point for permission checks.
 
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
@@ -17,31 +17,32 @@ use crate::request::question::Question;
 use crate::runtime::worker::Worker;
 use crate::tables::{Tables, policies};
 
-/// The rights of a token, worked out from everything that decides about them.
+/// The rights of a token, computed from its ACL policies, its identity and the rules.
 #[derive(Debug)]
 pub struct Rights<'a> {
     compiled: Arc<Compiled>,
     worker: &'a Worker,
     tables: Arc<Tables>,
-    /// The request for which this is asked, and the proof of its sender.
+    /// The request being authorized, and its sender proof.
     request: Option<(&'a Request, Sender)>,
 }
 
-/// A request for a KV version 2 route that Vault does not have. A policy that was written for Vault cannot restrict such a route.
+/// A request for a KV version 2 route that Vault does not have. A policy written for Vault cannot restrict such a
+/// route.
 #[derive(Debug)]
 pub struct Extension<'a> {
-    /// With its slash.
+    /// The mount path, with its trailing slash.
     mount: &'a str,
     secret: &'a str,
-    /// Whether the deciding ACL rule names the route, and does not only cover it by a wildcard.
+    /// Whether the deciding ACL rule names the route explicitly instead of matching it with a wildcard.
     pub is_named: bool,
 }
 
 impl Worker {
-    /// What a session may do.
+    /// Returns the rights of a session.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn rights(&self, session: &Session) -> Result<Rights<'_>, Refusal> {
         let tables = self.tables()?;
         let now = self.app.barrier.judged_at();
@@ -79,17 +80,18 @@ impl<'a> Rights<'a> {
         Self { compiled, worker, tables, request: None }
     }
 
-    /// The same for a request: rules may look at where it came from, and at what its sender proved.
+    /// Binds the rights to a request, so that rules can see its source address and sender proof.
     pub fn for_request(self, request: &'a Request, sender: Sender) -> Self {
         Self { request: Some((request, sender)), ..self }
     }
 
-    /// Whether the deciding ACL rule says `deny` or has the capability. If such a rule does not allow a request, it refuses it.
+    /// Whether the deciding ACL rule has `deny` or the capability. If such a rule does not allow a request, the denial
+    /// is explicit.
     pub fn grants_or_denies(&self, operation: Operation, path: &str) -> bool {
         self.is_denied(operation, path) || self.deciding(operation, path).is_some_and(|rule| rule.grants)
     }
 
-    /// The request for a path in `aliases/` or `detailed-metadata/`; `None` for any other path.
+    /// Returns the [`Extension`] for a path in `aliases/` or `detailed-metadata/`; `None` for any other path.
     pub fn extension<'p>(&self, operation: Operation, path: &'p str) -> Option<Extension<'p>> {
         let family = ["aliases", "detailed-metadata"].into_iter().find(|family| path.contains(family)).and_then(|_| {
             let (mount, below) = self.tables.mounts.resolve(path).filter(|(mount, _)| mount.has_uris())?;
@@ -107,7 +109,7 @@ impl<'a> Rights<'a> {
         Some(Extension { mount, secret, is_named })
     }
 
-    /// A wildcard opens an [`Extension`] as far as the secret's usual routes are open.
+    /// A wildcard allows an [`Extension`] only as far as the secret's standard routes are allowed.
     fn acl_of_extension<'r>(&'r self, ask: &Ask<'_>, verdict: Verdict<'r>, extension: &Extension<'_>) -> Verdict<'r> {
         let (acl, Extension { mount, secret, .. }) = (&self.compiled.acl, extension);
         let metadata = format!("{mount}metadata/{secret}");
@@ -138,12 +140,12 @@ impl<'a> Rights<'a> {
         &self.compiled.acl
     }
 
-    /// Whether an ACL policy says `deny`.
+    /// Whether an ACL policy has `deny` for the operation.
     pub fn is_denied(&self, operation: Operation, path: &str) -> bool {
         self.acl(&Ask { operation, path, parameters: None, wrap_ttl: None }).denied
     }
 
-    /// What ACL policies say about one operation. About secrets they are not alone: see [`Rights::others`].
+    /// The ACL verdict for one operation. For secrets, rules apply too: see [`Rights::rule_evaluator`].
     pub fn acl(&self, ask: &Ask<'_>) -> Verdict<'_> {
         let verdict = self.compiled.acl.decide(ask);
         match self.extension(ask.operation, ask.path).filter(|extension| verdict.allowed && !extension.is_named) {
@@ -152,24 +154,24 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// The rule of an ACL policy that decides about one operation.
+    /// The ACL rule that decides one operation.
     pub fn deciding(&self, operation: Operation, path: &str) -> Option<Deciding> {
         self.compiled.acl.deciding(operation, path)
     }
 
-    /// The line of an ACL policy with which one operation would be permitted: see [`Acl::missing`].
+    /// The ACL policy line that would allow one operation: see [`Acl::missing_rule`].
     pub fn missing(&self, ask: &Ask<'_>) -> Option<String> {
         self.compiled.acl.missing(ask)
     }
 
-    /// What else has a say about secrets; `None` if nothing has.
+    /// The evaluator for rules about secrets; `None` if ACL policies decide alone.
     pub fn others(&self) -> Option<Others<'_>> {
         let (worker, tables) = (self.worker, Some(&self.tables).filter(|tables| tables.guarded)?);
         let principal = self.compiled.principal.get()?;
         Some(Others { worker, mounts: &tables.mounts, rules: &tables.rules, principal, acl: self.policies() })
     }
 
-    /// Decides about one operation.
+    /// Decides one operation using both ACL policies and rules.
     pub fn decide(&self, ask: &Ask<'_>) -> Verdict<'_> {
         let verdict = self.acl(ask);
         let Some(others) = self.others() else { return verdict };
@@ -185,14 +187,14 @@ impl<'a> Rights<'a> {
         self.decide(&Ask { operation, path, parameters: None, wrap_ttl: None }).allowed
     }
 
-    /// The names of what is permitted on a path.
+    /// The capabilities on a path.
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
         let acl = self.compiled.acl.capabilities(path);
         let about = self.others().and_then(|others| Question::at(others.mounts, Operation::Read, path));
         if (about.is_none() && self.extension(Operation::Read, path).is_none()) || acl == ["root"] {
             return acl;
         }
-        // What is not asked about one operation stays as it is.
+        // Capabilities that correspond to no single operation are passed through.
         let of = [
             ("create", Operation::Create),
             ("delete", Operation::Delete),
@@ -215,7 +217,7 @@ impl<'a> Rights<'a> {
         self.compiled.acl.has_access_under(path)
     }
 
-    /// Whether a name in a list may be shown, by the filter of the rule that permitted the list.
+    /// Whether a listed name passes the key filter of the rule that allowed the listing.
     pub fn show(&self, filter: &KeysFilter, folder: &str, name: &str) -> bool {
         let operation = if name.ends_with('/') { Operation::List } else { Operation::Read };
         self.permit(operation, &filter.target(folder, name))

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`Context::authorization`](crate::pipeline::context::Context::authorization) | the request that the enforcement point permitted |
 //! | [`Authorizer`] | further secrets of a request: bulk items, search results, events |
-//! | [`OperatorAuthorization`] | work on a whole mount: migration, import, upgrade, removal, `audit/resolve` |
+//! | [`OperatorAuthorization`] | operations on a whole mount: migration, import, upgrade, removal, `audit/resolve` |
 //!
 //! ```
 //! use crate::authorization::secret::{Authorization, Read};
@@ -50,7 +50,7 @@ use crate::tables::mounts::Mount;
 /// Authorizes the operation `O` on one secret or folder.
 pub struct Authorization<'a, O> {
     worker: &'a Worker,
-    /// `None` for the server's own work.
+    /// `None` for the server's internal operations.
     authorizer: Option<Authorizer<'a>>,
     mount: Cow<'a, Arc<Mount>>,
     path: Cow<'a, str>,
@@ -61,20 +61,20 @@ pub struct Authorization<'a, O> {
     facts: &'a RefCell<Facts>,
 }
 
-/// The limits that come with a decision.
+/// The limits attached to a decision.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Terms {
-    /// Whether a rule permits the operation without any ACL policy. `None` if that is not known.
+    /// Whether a rule permits the operation without any ACL policy. `None` if unknown.
     pub(crate) by_rule: Option<bool>,
-    /// Whether an ACL policy allows it.
+    /// Whether an ACL policy allows the operation.
     pub(crate) by_acl: bool,
     /// `Create` or `Update`, if the caller may do only one of them.
     pub(crate) only: Option<Operation>,
     /// See [`Authorization::needs_read`].
     pub(crate) needs_read: bool,
-    /// With the path that was listed, which its template refers to.
+    /// The key filter of a listing, and the listed path that its template refers to.
     pub(crate) keys_filter: Option<Box<(KeysFilter, String)>>,
-    /// Of `detailed-metadata/`: whether the ACL rule names that route, and so grants the metadata.
+    /// For `detailed-metadata/`: whether the ACL rule names that route, and so grants the metadata.
     pub(crate) detailed: Option<bool>,
     pub(crate) pagination_limit: Option<u64>,
     /// The generation of the mount table in which the mount was found.
@@ -87,12 +87,12 @@ impl<'a, O> Authorization<'a, O> {
         self.worker
     }
 
-    /// Decides about further secrets for the same caller. `None` for the server's own work.
+    /// The authorizer for further secrets of the same caller. `None` for the server's internal operations.
     pub fn authorizer(&self) -> Option<Authorizer<'a>> {
         self.authorizer
     }
 
-    /// The caller; `None` for the server's own work.
+    /// The caller; `None` for the server's internal operations.
     pub fn session(&self) -> Option<&'a Arc<Session>> {
         self.authorizer.map(Authorizer::session)
     }
@@ -127,10 +127,10 @@ impl<'a, O> Authorization<'a, O> {
         self.terms.mounts_generation
     }
 
-    /// Makes the audit record of an outcome durable, for operations whose record no command carries.
+    /// Writes a durable audit record of `outcome`, for operations whose record is not part of a command.
     ///
     /// # Errors
-    /// The refusal in `outcome`, or that the record cannot be written.
+    /// The error in `outcome`, or the record cannot be written.
     pub async fn record<T>(&self, outcome: Result<T, Refusal>) -> Result<T, Refusal> {
         let (kind, code) = match &outcome {
             Ok(_) => (EventOutcome::Success, None),
@@ -155,17 +155,17 @@ impl Authorization<'_, Change> {
         self.terms.only == Some(Operation::Create)
     }
 
-    /// Whether the change rests on the caller's right to read the present value.
+    /// Whether the change depends on the caller's right to read the current value.
     pub fn needs_read(&self) -> bool {
         self.terms.needs_read
     }
 }
 
 impl Authorization<'_, List> {
-    /// Whether the filter of the ACL rule that allows the listing lets a name through.
+    /// Whether a name passes the key filter of the ACL rule that allows the listing.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn shows(&self, name: &str) -> Result<bool, Refusal> {
         let Some(((filter, listed), authorizer)) = self.terms.keys_filter.as_deref().zip(self.authorizer) else {
             return Ok(true);
@@ -173,10 +173,10 @@ impl Authorization<'_, List> {
         Ok(authorizer.rights()?.show(filter, listed, name))
     }
 
-    /// The names that it [shows](Self::shows).
+    /// Returns the names that are [visible](Self::is_key_visible).
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub async fn filter_names(&self, names: Vec<String>) -> Result<Vec<String>, Refusal> {
         if self.terms.keys_filter.is_none() {
             return Ok(names);
@@ -197,7 +197,7 @@ impl Authorization<'_, List> {
         self.terms.by_acl
     }
 
-    /// Whether it is for `detailed-metadata/`.
+    /// Whether this is a `detailed-metadata/` listing.
     pub fn includes_metadata(&self) -> bool {
         self.terms.detailed.is_some()
     }
@@ -213,22 +213,23 @@ impl Authorization<'_, List> {
     }
 }
 
-/// Without the path and the payload.
+/// Omits the path and the payload.
 impl<O> fmt::Debug for Authorization<'_, O> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Authorization").field("mount", &self.mount.id).finish_non_exhaustive()
     }
 }
 
-/// Authorizes work on all secrets of one mount. An operator starts it with a right on an operator's path, and the server may
-/// continue it in a job. No value reaches the operator.
+/// Authorizes operations on all secrets of one mount. An operator starts them with a right on an administrative path,
+/// and the server may continue them in a job. No value is disclosed to the operator.
 #[derive(Clone, Copy, Debug)]
 pub struct OperatorAuthorization {
     mount: Id,
 }
 
 impl OperatorAuthorization {
-    /// Asks no policy. Clippy refuses each call that does not say which decision it rests on.
+    /// Creates the authorization without checking any policy. Clippy rejects every call that does not state which
+    /// decision it relies on.
     pub const fn assume(mount: Id) -> Self {
         Self { mount }
     }
@@ -238,10 +239,10 @@ impl OperatorAuthorization {
         self.mount
     }
 
-    /// Narrows it to one operation on one secret.
+    /// Narrows the authorization to one operation on one secret.
     ///
     /// # Errors
-    /// `mount` is another mount.
+    /// `mount` is not the authorized mount.
     pub fn authorize<'a, O>(
         self,
         worker: &'a Worker,

@@ -1,4 +1,4 @@
-//! What an endpoint is given: the permitted request, and the ways to read, to write and to say what happened.
+//! The handler context: a permitted request, with methods to read, write and add to its audit record.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::sync::Arc;
@@ -26,30 +26,30 @@ use crate::runtime::worker::Worker;
 use crate::tables::mounts;
 use crate::tables::mounts::Mount;
 
-/// What a write with an id is told where no more of them can be remembered.
-pub const FULL: &str = "too many writes with an Idempotency-Key are remembered, of this token or in all: nothing was changed; \
-                    try again in some minutes, or without";
+/// Error message for a write with an idempotency key when no more keys can be stored.
+pub const FULL: &str = "too many writes with an Idempotency-Key are remembered, for this token or in total: nothing was changed; \
+                    retry in a few minutes, or without the header";
 
-/// A permitted request in the hands of its endpoint.
+/// A permitted request, as passed to its handler.
 pub struct Context<'a> {
-    /// The thread's own parts, and through it the shared ones.
+    /// This thread's state, and through it the shared state.
     pub worker: &'a Worker,
-    /// What is asked.
+    /// The request.
     pub request: &'a Request,
-    /// Its parameters.
+    /// The request's parameters.
     pub params: &'a Params<'a>,
-    /// That it may be done.
+    /// Proof that the request is authorized.
     pub permit: &'a Permit,
     facts: &'a RefCell<Facts>,
     receipt: Cell<Option<Receipt>>,
-    /// The grant by which it may be done, as it stands after this use.
+    /// The grant that authorizes the request, in its state after this use.
     grant: OnceCell<Box<Grant>>,
-    /// Of a request with an id of its caller's, until its work is done.
+    /// The fingerprint of a request with an idempotency key, until its final write.
     mark: Cell<Option<Mark>>,
 }
 
 impl<'a> Context<'a> {
-    /// For the PEP only: it alone has a permit.
+    /// Creates a context. Only the PEP calls this, since only it can create a permit.
     pub fn new(
         worker: &'a Worker,
         request: &'a Request,
@@ -69,30 +69,31 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The receipt of what was written, if anything was.
+    /// Returns the audit receipt of the request's write, if there was one.
     pub fn into_receipt(self) -> Option<Receipt> {
         self.receipt.into_inner()
     }
 
-    /// Keeps the grant as it stands after this use.
+    /// Stores the grant in its state after this use.
     pub(super) fn hold_grant(&self, grant: Grant) {
         self.grant.set(Box::new(grant)).ok();
     }
 
-    /// The grant by which it may be done, as it stands after this use.
+    /// The grant that authorizes the request, in its state after this use.
     pub fn grant(&self) -> Option<&Grant> {
         self.grant.get().map(|grant| &**grant)
     }
 
-    /// What was written for this request says something else than what was done: it gets a record more.
+    /// Discards the audit receipt, so that another record is written. Used when the first record does not match what
+    /// was done.
     pub(super) fn record_anew(&self) {
         self.receipt.set(None);
     }
 
-    /// The keys.
+    /// The keyring.
     ///
     /// # Errors
-    /// Sealed meanwhile.
+    /// The server has been sealed.
     pub fn keys(&self) -> Result<Arc<Keys>, Refusal> {
         Ok(self.worker.app.barrier.keyring()?)
     }
@@ -102,15 +103,15 @@ impl<'a> Context<'a> {
         self.worker.reader()
     }
 
-    /// The mount that answers.
+    /// The mount that handles the request.
     ///
     /// # Errors
-    /// There is none: a path outside of any mount.
+    /// The path is outside every mount.
     pub fn mount(&self) -> Result<&Arc<Mount>, Refusal> {
         self.permit.mount().ok_or_else(|| Refusal::NoRoute(self.request.path.clone()))
     }
 
-    /// That the mount, if there is one, is not closed for now.
+    /// Checks that the mount, if any, is not temporarily closed to this request.
     ///
     /// # Errors
     /// [`Refusal::mount_closed`].
@@ -119,12 +120,12 @@ impl<'a> Context<'a> {
         self.permit.mount().map_or(Ok(()), |mount| if changes { mount.serving() } else { mount.readable() })
     }
 
-    /// The path below the mount.
+    /// The request path relative to the mount.
     pub fn rest(&self) -> &str {
         self.request.path.get(self.permit.route().rest..).unwrap_or_default()
     }
 
-    /// The body as a JSON object, a form as an object of strings. `None` if it is empty.
+    /// The body as the text of a JSON object; a form becomes an object of strings. `None` if it is empty.
     pub fn body_text(&self) -> Option<String> {
         if let Some(body) = self.params.body().filter(|body| !body.is_empty()) {
             return Some(body.raw().text().to_owned());
@@ -140,34 +141,34 @@ impl<'a> Context<'a> {
         serde_json::to_string(&members.collect::<serde_json::Map<_, _>>()).ok()
     }
 
-    /// The token that called.
+    /// The caller's session.
     ///
     /// # Errors
-    /// None was presented, on a path that judges the token itself.
+    /// No token was presented, on an endpoint whose handler checks the token itself.
     pub fn session(&self) -> Result<&Arc<Session>, Refusal> {
         self.permit.session().ok_or(Refusal::Unauthenticated)
     }
 
-    /// What the record of this request says, for work that it goes on with in commands of its own.
+    /// The request's audit context, for operations that continue in commands of their own.
     pub fn facts(&self) -> &'a RefCell<Facts> {
         self.facts
     }
 
-    /// Adds to what the record of this request says.
+    /// Updates the request's audit record.
     pub fn note(&self, change: impl FnOnce(&mut Facts)) {
         change(&mut self.facts.borrow_mut());
     }
 
-    /// Adds a record to the command that is being decided, see [`Facts::also`].
+    /// Adds another audit record to the command being drafted; see [`AuditContext::also`].
     ///
     /// # Errors
-    /// As [`Facts::also`].
+    /// See [`AuditContext::also`].
     pub fn also(&self, draft: &mut Draft<'_>, facts: Facts) -> Result<(), Refusal> {
         self.facts.borrow_mut().also(draft, facts)
     }
 
-    /// Whether the mount is still what this request found: a write that was on its way while a mount was closed, raised
-    /// or removed would end where nobody looks.
+    /// Checks that the mount is unchanged since routing. A write in flight while the mount was closed, upgraded or
+    /// removed would store data that is never read.
     fn mount_stands(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let Some(mount) = self.permit.mount().filter(|mount| !mount.is_fixed()) else { return Ok(()) };
         if self.permit.route().mounts_generation.is_some_and(|generation| draft.stands(Table::Mounts, generation)) {
@@ -179,8 +180,8 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// Whether the token whose cubbyhole this is about still stands: what is written there after the token was removed would
-    /// stay for ever.
+    /// For a cubbyhole, checks that its token still exists. Data written after the token was removed would never be
+    /// cleaned up.
     fn token_stands(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         if self.permit.mount().is_none_or(|mount| mount.kind != "cubbyhole") {
             return Ok(());
@@ -192,10 +193,10 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Looks whether this request came before, with its caller's id, and was done.
+    /// Checks whether a request with the same idempotency key has already completed.
     ///
     /// # Errors
-    /// [`Refusal::Repeated`] if so; the id stands for another request.
+    /// [`Refusal::Repeated`] if it has; another error if the key was used for a different request.
     pub fn refuse_again(&self) -> Result<(), Refusal> {
         let Some(session) = self.permit.session() else { return Ok(()) };
         match Mark::find(self.worker, self.request, self.permit.changes(), &session.key)? {
@@ -207,10 +208,10 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The answer to a request that was done before, if it was kept. Its record says that nothing was changed.
+    /// Returns the stored response of a completed request. The audit record shows that nothing was changed.
     ///
     /// # Errors
-    /// [`Refusal::Repeated`]: it was not kept.
+    /// [`Refusal::Repeated`] if no response was stored.
     pub fn answer_again(&self, done: Box<Done>) -> Result<Answer, Refusal> {
         let Some(answer) = done.answer() else { return Err(Refusal::Repeated(done)) };
         self.note(|facts| {
@@ -220,20 +221,21 @@ impl<'a> Context<'a> {
         Ok(answer)
     }
 
-    /// Decides and writes, with this request's record as the intent: what `decide` notes is in it. What it gives is the
-    /// result. A repetition of the request is told that it was done, and no more.
+    /// Runs `decide` on a draft, commits it, and returns the closure's result. The request's audit record, including
+    /// updates by `decide`, is the command's intent. A retry with the same idempotency key only learns that the write
+    /// was done.
     ///
     /// # Errors
-    /// What `decide` refuses, and those of [`Worker::write`]; [`Refusal::Repeated`].
+    /// The errors of `decide` and [`Worker::write`]; [`Refusal::Repeated`].
     pub async fn write<T>(&self, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
         self.write_marked(self.mark.take(), decide, |_| None).await
     }
 
-    /// The same for an answer that holds no secret: a repetition of the request gets it again. `render` makes it of what
-    /// `decide` gives.
+    /// Like [`Context::write`], but also stores the response so that a retry receives it again. `render` builds the
+    /// response from the result of `decide`; it must not contain secrets.
     ///
     /// # Errors
-    /// As [`Context::write`], and what `render` refuses.
+    /// The errors of [`Context::write`] and `render`.
     pub async fn write_answer<T>(
         &self,
         mut decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>,
@@ -245,16 +247,17 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The same for a step of work that takes several, but for the last: when a request comes again, it goes on with them.
+    /// Like [`Context::write`], for every step of a multi-step operation except the last. The idempotency key is not
+    /// stored, so a retry continues the operation.
     ///
     /// # Errors
-    /// What `decide` refuses, and those of [`Worker::write`].
+    /// The errors of `decide` and [`Worker::write`].
     pub async fn write_piece<T>(&self, decide: impl FnMut(&mut Draft<'_>) -> Result<T, Refusal>) -> Result<T, Refusal> {
         self.write_marked(None, decide, |_| None).await
     }
 
-    /// Puts the record of a request that had its effect elsewhere into the log, so that whoever watches hears of it at every node;
-    /// and the answer, if the request came with its caller's id. What was done stays done, whatever becomes of this.
+    /// Appends the audit record of a write to an external store to the Raft log, so that watchers on every node see it.
+    /// Also stores the response if the request has an idempotency key. A failure here does not undo the external write.
     pub async fn remember(&self, answer: Answer) -> Answer {
         let (mark, version) = (self.mark.take(), self.facts.borrow().version);
         let Some(mount) = self.permit.mount() else { return answer };
@@ -266,7 +269,7 @@ impl<'a> Context<'a> {
         match self.worker.write(self.facts, remember).await {
             Ok((_, committed)) => self.receipt.set(committed.as_ref().map(Receipt::of_commit)),
             Err(refusal) => {
-                tracing::warn!(request.id = %self.request.id, ?refusal, "a write elsewhere is not remembered")
+                tracing::warn!(request.id = %self.request.id, ?refusal, "cannot record a write to an external store")
             }
         }
         answer
@@ -290,7 +293,7 @@ impl<'a> Context<'a> {
                 if self.worker.app.barrier.generations().repeats().has_room(mark.key()) {
                     mark.remember(draft, self.request.id, version, keep(&decided))?;
                 } else if kind != EventKind::TokenRevoked {
-                    // A revocation is never put off for this: done twice, it does no more than once.
+                    // A revocation is never rejected for this reason: repeating it is harmless.
                     return Err(Refusal::Unavailable(FULL.into()));
                 }
             }
@@ -303,11 +306,12 @@ impl<'a> Context<'a> {
         Ok(result)
     }
 
-    /// Makes this request's record durable now, before what it is about takes effect: for what changes this node, its members
-    /// or its leader and not the rows, so that no command carries the record. Where it fails afterwards that is a record more.
+    /// Makes the audit record durable before the operation takes effect. For changes to this node, the membership or
+    /// the leader, which write no rows and so have no command to carry the record. A later failure adds a second
+    /// record.
     ///
     /// # Errors
-    /// [`Refusal::AuditUnavailable`]: it must not be done.
+    /// [`Refusal::AuditUnavailable`]: the operation must not proceed.
     pub async fn record_first(&self) -> Result<(), Refusal> {
         let recorded = self.worker.record(&self.facts.borrow(), EventOutcome::Success, None);
         self.receipt.set(Some(recorded.await?));
@@ -315,7 +319,7 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
-    /// Adds the warnings about parameters that the path does not declare, or gives itself.
+    /// Adds warnings about parameters that the endpoint does not declare or that the path overrides.
     pub fn with_parameter_warnings(&self, mut answer: Answer, fields: &[Field]) -> Answer {
         self.params.warnings(fields).into_iter().for_each(|warning| answer.warn(warning));
         answer

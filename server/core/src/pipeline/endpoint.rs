@@ -1,5 +1,7 @@
-//! What an endpoint is: data that stands beside its handler, and from which the enforcement point learns who may call it,
-//! where it runs, and whether it changes anything.
+//! Declarations of endpoints and engines.
+//!
+//! An [`Endpoint`] is static data next to its handler. The enforcement point reads from it who may call the handler,
+//! which node runs it, and whether it writes. An [`Engine`] groups the endpoints of a mount type.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -29,110 +31,113 @@ use crate::runtime::worker::Worker;
 use crate::tables::engine::{AttributesOf, EngineType, Stands};
 use crate::tables::mounts::Mount;
 
-/// One row of the table of endpoints.
+/// The declaration of one endpoint.
 #[derive(Clone, Copy)]
 pub struct Endpoint {
-    /// Its name: `kv2.data.read`.
+    /// The endpoint's name, such as `kv2.data.read`.
     pub name: &'static str,
-    /// The path below the mount. `*` is one segment, `**` any rest; the handler gets what it stands for.
+    /// The path pattern, relative to the mount. `*` matches one segment and `**` any remainder; the handler receives
+    /// the matched text.
     pub at: &'static str,
-    /// The verbs that it takes. Without any the path exists, and each verb is the wrong one.
+    /// The supported operations. If empty, the path exists but every operation is unsupported.
     pub verbs: &'static [Operation],
-    /// Who may call it.
+    /// The authentication that the endpoint requires.
     pub guard: Guard,
-    /// Which node answers.
+    /// The node that handles the request.
     pub runs: Runs,
-    /// Whether it may change something. A request that wants its answer wrapped always does.
+    /// Whether the handler may write. A request for response wrapping always writes.
     pub changes: bool,
-    /// What its audit record says.
+    /// The static fields of the audit record.
     pub told: Told,
-    /// Looks at the parameters before the caller's token is looked at.
+    /// Validates the parameters before a missing or invalid token is rejected.
     pub before_token: Option<BeforeToken>,
-    /// For the audit record of a caller who is refused before the handler reads the body.
+    /// Names the secret in the audit record of a caller who is rejected before the handler reads the body.
     pub first_secret: Option<FirstSecret>,
-    /// Whether a request takes no use of a token with limited uses.
+    /// Returns whether a request is exempt from consuming a use of a limited-use token.
     pub spares_use: Option<fn(&Request, &Params<'_>, &Token) -> bool>,
-    /// Whether there is something at the path already: a first write needs `create`, a later one `update`.
+    /// The existence check: the first write to a path needs `create`, later ones need `update`.
     pub exists: Option<Exists>,
-    /// The same where only the handler can find out: see [`Permit::only`](crate::pipeline::pep::Permit::only).
+    /// Whether the handler does the existence check itself: see
+    /// [`Permit::only_operation`](crate::pipeline::pep::Permit::only_operation).
     pub looks: bool,
     /// The handler.
     pub act: Act,
 }
 
-/// Refuses a request by its parameters alone.
+/// Rejects a request based on its parameters alone.
 pub type BeforeToken = fn(&Worker, &Request, &Params<'_>) -> Result<(), Refusal>;
-/// The first secret or folder that a body names, and the action on it.
+/// Returns the first secret or folder that a body names, and the action on it.
 pub type FirstSecret = fn(&Params<'_>) -> Option<(SecretUri, Action)>;
-/// Whether there is something at a path below a mount.
+/// Returns whether something exists at a path relative to a mount.
 pub type Exists = fn(&Worker, &Session, &Mount, &str) -> Result<bool, Refusal>;
 
-/// Who may call an endpoint.
+/// The authentication that an endpoint requires.
 #[derive(Clone, Copy)]
 pub enum Guard {
-    /// A token whose policies permit it.
+    /// A token whose policies allow the request.
     Token,
-    /// Anybody; the handler judges the token itself.
+    /// None; the handler checks the token itself.
     Own,
-    /// Anybody: the handler finds out who calls.
+    /// None; the handler authenticates the caller from login credentials.
     Login,
-    /// Anybody, also while the server is sealed.
+    /// None, and the endpoint is also available while the server is sealed.
     Nothing,
-    /// The same where the configuration says so; else a token.
+    /// Like `Public` if the function returns true for the listener configuration; otherwise like `Token`.
     NothingIf(fn(&Listen) -> bool),
 }
 
-/// Which node answers.
+/// The node that handles a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Runs {
-    /// The one that was asked: it tells of itself.
+    /// The receiving node, which reports its own state.
     ThisNode,
-    /// The one that was asked, with everything that was acknowledged before.
+    /// The receiving node, once it has applied all previously acknowledged writes.
     ReadPoint,
-    /// The leader, which knows most of the others. While nobody leads, the one that was asked.
+    /// The leader, which has the best view of the cluster; the receiving node if there is no leader.
     LeaderKnowsMost,
     /// The leader.
     Leader,
-    /// The leader, whatever its state lacks.
+    /// The leader, even if its state has not caught up with the log.
     AnyLeader,
 }
 
-/// What the audit record of a request says.
+/// The static fields of an endpoint's audit record.
 #[derive(Clone, Copy, Debug)]
 pub struct Told {
-    /// What happens if all goes well.
+    /// The event kind on success.
     pub kind: EventKind,
-    /// What was asked; may be empty.
+    /// The requested action; may be empty.
     pub action: &'static str,
-    /// The engine that answers.
+    /// The engine that handles the request.
     pub engine: &'static str,
-    /// The kind of thing that an operator changes.
+    /// The type of object that an operator reads or changes.
     pub object: Option<&'static str>,
-    /// Whether what `at` captures is the path of a secret.
+    /// Whether the text captured by [`Endpoint::pattern`] is the path of a secret.
     pub secret: bool,
 }
 
-/// How an endpoint answers.
+/// The handler of an endpoint.
 #[derive(Clone, Copy)]
 pub enum Act {
-    /// On the spot, from what this thread can read.
+    /// Responds synchronously from state that this thread can read.
     Now(for<'a> fn(&'a Context<'a>, &'a str) -> Result<Answer, Refusal>),
-    /// With writes, or after something was waited for.
+    /// Responds asynchronously; may write or wait.
     Later(for<'a> fn(&'a Context<'a>, &'a str) -> Reply<'a>),
-    /// A log-in: who calls is found out first, and what comes back is confirmed in the command that makes the token.
+    /// A login: authenticates the caller, and returns a claim that is confirmed in the command that creates the token.
     Login(for<'a> fn(&'a Context<'a>, &'a str) -> Reply<'a, Claim<'a>>),
-    /// A request of another face than Vault's: it is understood first, then policies are asked what it means.
+    /// A request to an API other than Vault's: it is parsed first, then policies are checked against the equivalent
+    /// Vault request.
     Call(Read),
 }
 
-/// Understands a request of another face. What its record will say goes into the facts as soon as it is known.
+/// Parses a request to an API other than Vault's. Fills in the audit context as soon as each field is known.
 pub type Read = fn(&Worker, &Request, &Params<'_>, &mut Facts) -> Result<Box<dyn Call>, Refusal>;
 
-/// A request of another face than Vault's, understood.
+/// A parsed request to an API other than Vault's.
 pub trait Call {
-    /// The path of Vault's face that means the same: policies decide about that.
+    /// The equivalent Vault API path, against which policies are checked.
     fn path(&self) -> &str;
-    /// The operation there.
+    /// The operation on that path.
     fn operation(&self) -> Operation;
     /// The action, as rules name it.
     fn action(&self) -> Action;
@@ -140,33 +145,33 @@ pub trait Call {
     /// The path of its secret or folder below the mount, and the id by which the request named the secret.
     fn secret(&self) -> (&str, Option<Id>);
 
-    /// The read that it asks for, if any.
+    /// The requested read, if any.
     fn read(&self) -> Option<secret::Read>;
 
-    /// The change that it asks for, if any.
+    /// The requested change, if any.
     fn change(&self, params: &Params<'_>) -> Option<secret::Change>;
 
-    /// The mount that answers.
+    /// The mount that handles the request.
     fn mount(&self) -> Option<&std::sync::Arc<Mount>>;
-    /// The parameters under the names that they have there.
+    /// The parameters, under their Vault API names.
     fn parameters<'a>(&'a self, params: &'a Params<'a>) -> Box<dyn Parameters + 'a>;
-    /// The value that it reads, if it reads one.
+    /// The value that the request reads, if any.
     fn wanted(&self) -> Option<Wanted<'_>> {
         None
     }
-    /// Finds out whether what is asked for is there, before a use of a grant is taken for it, and notes what the record says.
+    /// Checks that the requested value exists before a use of a grant is consumed, and fills in the audit record.
     ///
     /// # Errors
-    /// It is not.
+    /// The value does not exist.
     fn look<'a>(&'a self, _: &'a Context<'a>) -> Reply<'a, ()> {
         Box::pin(ready(Ok(())))
     }
-    /// Answers.
+    /// Executes the request.
     fn act<'a>(&'a self, context: &'a Context<'a>) -> Reply<'a>;
 }
 
 impl Endpoint {
-    /// A read by any verb's name, which a token needs a policy for.
+    /// Defaults for an endpoint that reads, and requires a token and a policy.
     pub const READ: Self = Self {
         name: "",
         at: "",
@@ -182,10 +187,11 @@ impl Endpoint {
         looks: false,
         act: Act::Now(|_, _| Err(Refusal::UnsupportedPath)),
     };
-    /// The same for a change.
+    /// Defaults for an endpoint that writes on the leader, and requires a token and a policy.
     pub const WRITE: Self = Self { verbs: &[Operation::Update], runs: Runs::Leader, changes: true, ..Self::READ };
 
-    /// What the wildcard of `at` stands for in a path below the mount; `None` if it is another path.
+    /// Matches a mount-relative path against the pattern and returns the text captured by the wildcard; `None` if it
+    /// does not match.
     pub fn captures<'a>(&self, path: &'a str) -> Option<&'a str> {
         let Some((before, after)) = self.at.split_once('*') else { return (self.at == path).then_some("") };
         let rest = path.strip_prefix(before)?;
@@ -198,7 +204,7 @@ impl Endpoint {
 }
 
 impl Guard {
-    /// Whether no token is looked at.
+    /// Whether the token is ignored on this listener.
     pub fn is_open(self, listen: &Listen) -> bool {
         match self {
             Self::Nothing => true,
@@ -207,7 +213,7 @@ impl Guard {
         }
     }
 
-    /// How a verb is refused that the endpoint does not take.
+    /// The error for an operation that the endpoint does not support.
     pub fn wrong_verb(self) -> Refusal {
         match self {
             Self::Token => Refusal::UnsupportedOperation,
@@ -216,12 +222,12 @@ impl Guard {
         }
     }
 
-    /// As the table of endpoints shows it.
+    /// The description shown in the endpoint table.
     pub fn shown(self) -> &'static str {
         match self {
             Self::Token => "token and policy",
-            Self::Own => "judged by the endpoint",
-            Self::Login => "log-in",
+            Self::Own => "checked by the endpoint",
+            Self::Login => "login",
             Self::Nothing => "nothing",
             Self::NothingIf(_) => "token and policy, or nothing if configured",
         }
@@ -229,7 +235,7 @@ impl Guard {
 }
 
 impl Told {
-    /// What the schema of the rules calls what an endpoint does with a secret.
+    /// The Cedar action that the endpoint performs on a secret, if any.
     pub(crate) fn secret_action(&self) -> Option<Action> {
         match self.action {
             _ if !self.secret => None,
@@ -243,12 +249,12 @@ impl Told {
         Self { kind, action, engine, object: None, secret: false }
     }
 
-    /// A record of what an operator reads.
+    /// A record of an operator's read.
     pub const fn system(object: &'static str) -> Self {
         Self { object: Some(object), ..Self::new(EventKind::SysRead, "administer", "system") }
     }
 
-    /// A record of what an operator changes.
+    /// A record of an operator's change.
     pub const fn config(object: &'static str) -> Self {
         Self { object: Some(object), ..Self::new(EventKind::SysConfig, "administer", "system") }
     }
@@ -265,43 +271,43 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// The mount has no such path.
+/// The fallback endpoint for paths that a mount does not have.
 pub const NO_PATH: Endpoint = Endpoint { name: "no such path", at: "**", verbs: &[], ..Endpoint::READ };
 
-/// What answers below a mount: a secrets engine or a log-in method, as data.
+/// The declaration of a secrets engine or an auth method.
 pub struct Engine {
-    /// Its name in the rows of mounts.
+    /// The engine's type name in the mount table.
     pub kind: &'static str,
-    /// Where it may stand.
+    /// Where the engine can be mounted.
     pub stands: Stands,
-    /// Its endpoints, by family. Of those that take a path and a verb the first one counts.
+    /// The endpoints, in groups. The first one that matches both path and operation is used.
     pub endpoints: &'static [&'static [Endpoint]],
-    /// What answers at every other path.
+    /// The endpoint for all other paths.
     pub otherwise: &'static Endpoint,
-    /// Paths below the mount that no wildcard stands for.
+    /// Returns true for mount-relative paths that wildcard patterns must not match.
     pub refuses: Option<fn(&str, Operation) -> bool>,
-    /// The table with the names of its secrets, where it has any.
+    /// The table that holds the names of the engine's secrets, if it has any.
     pub names: Option<Table>,
-    /// What rules ask of the secret at a path below a mount; where there is none, every secret has the default ones.
+    /// Reads the attributes of a secret for rule evaluation. If `None`, every secret has the default attributes.
     pub attributes: Option<AttributesOf>,
-    /// Its external store, if that has versions.
+    /// The provider of the engine's external store, if that store has versions.
     pub provider: Option<ProviderOf>,
-    /// Where its secrets do not stand here: how a mount of it is told where they do.
+    /// For an engine whose secrets are stored externally: how its mounts are configured.
     pub elsewhere: Option<&'static Elsewhere>,
-    /// What it takes over from a snapshot of Vault.
+    /// The importers for data from a Vault snapshot.
     pub imports: &'static [Importer],
-    /// Of a log-in method: what a token of it is renewed by.
+    /// Auth methods only: returns the current token settings on renewal.
     pub renew: Option<Renew>,
-    /// Of a log-in method: those who log in.
+    /// Auth methods only: lists and looks up users or roles.
     pub holders: Option<Holders>,
-    /// Of a log-in method: whether wrong credentials lock a name for a while, so that mounts have settings for that.
+    /// Auth methods only: whether failed logins temporarily lock a name, so that mounts have lockout settings.
     pub locks: bool,
-    /// Of a log-in method: the format of the data that every member must know before it is enabled.
+    /// Auth methods only: the data format that every member must support before the method can be enabled.
     pub format: u32,
 }
 
 impl Engine {
-    /// A secrets engine without anything.
+    /// Defaults for a secrets engine.
     pub const SECRETS: Self = Self {
         kind: "",
         stands: Stands::Secrets,
@@ -318,21 +324,22 @@ impl Engine {
         locks: false,
         format: 1,
     };
-    /// A log-in method without anything.
+    /// Defaults for an auth method.
     pub const AUTH: Self = Self { stands: Stands::Auth, locks: true, format: 2, ..Self::SECRETS };
 
-    /// The engine of a mount; `None` if this release does not know it.
+    /// The engine of a mount; `None` if this release does not support it.
     pub fn of(mount: &Mount) -> Option<&'static Self> {
         let engine: &'static dyn Any = mount.engine?;
         engine.downcast_ref()
     }
 
-    /// The endpoint for a path below a mount, whether it does not take the verb, and what its wildcard stands for.
+    /// Finds the endpoint for a mount-relative path. Also returns whether the operation is unsupported, and the text
+    /// captured by the wildcard.
     pub(super) fn endpoint<'a>(&self, path: &'a str, operation: Operation) -> (&'static Endpoint, bool, &'a str) {
         let mut near = None;
         let listing = matches!(operation, Operation::List | Operation::Scan);
         for endpoint in self.endpoints.iter().copied().flatten() {
-            // A list of what takes no token is the wrong verb, not another path.
+            // Listing a public endpoint is an unsupported operation, not a different path.
             let is_open = listing && matches!(endpoint.guard, Guard::Nothing | Guard::NothingIf(_));
             let path = if is_open { path.trim_end_matches('/') } else { path };
             let Some(captured) = endpoint.captures(path) else { continue };
@@ -399,7 +406,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_captured_by_its_wildcard() {
+    fn wildcard_captures_matching_part_of_path() {
         for (at, path, captured) in [
             ("config", "config", Some("")),
             ("config", "config/", None),

@@ -1,9 +1,9 @@
-//! Grants: decisions that callers carry, for one secret, one purpose, a number of uses and one sender.
+//! Grants: authorization decisions that a caller holds, limited to one secret, one purpose, a number of uses and one
+//! sender.
 //!
-//! What a grant is and what becomes of it is in [`keyward_policy::grant`]; here are its row, its handle, and what a request does
-//! that presents one. Reading order: [`handle`], [`rows`], [`inputs`] (the tables that decide), [`cache`] (the last decision),
-//! [`audit`], [`issue`], [`present`] (a grant covers a request), [`settle`] (what is written before the request goes on), [`end`],
-//! [`counts`].
+//! [`keyward_policy::grant`] defines a grant and its states. This module stores grants ([`rows`], [`handle`]), issues
+//! them ([`issue`]), checks the grant that a request presents ([`present`], with [`cache`] and [`inputs`]), commits its
+//! use ([`settle`]), and revokes and removes grants ([`revoke`]).
 
 pub mod handle;
 
@@ -33,14 +33,14 @@ use crate::runtime::app::App;
 use crate::runtime::copies::Copies;
 use crate::runtime::state::NodeState;
 
-/// The format of the data from which on there are grants.
+/// The first data format that supports grants.
 pub const FORMAT: u32 = 2;
 
-/// The decrypted grants of this node, and the counters of their events.
+/// This node's cache of decrypted grants, and its grant counters.
 #[derive(Debug, Default)]
 pub struct GrantState {
     opened: Copies<OpenedGrant>,
-    /// For the metrics.
+    /// Counters for the metrics.
     pub counts: counts::Counts,
 }
 

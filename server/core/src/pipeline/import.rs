@@ -1,7 +1,7 @@
-//! How an engine takes over what a Vault or an OpenBao kept: the shape of the plug, and what importers share.
+//! The interface through which engines import data from Vault or OpenBao, and helpers shared by importers.
 //!
-//! An importer knows one sort of thing: how it looks here, how it is put and removed. Whether that happens is decided for all of
-//! them alike, by the [`ledger`].
+//! An importer handles one type of item: it reads, writes and removes it. The [`ledger`] decides, in the same way for
+//! all types, whether that happens.
 
 use std::borrow::Cow;
 
@@ -22,57 +22,58 @@ use crate::runtime::worker::Worker;
 use crate::tables::mounts;
 use crate::tables::mounts::Mount;
 
-/// The format of the data from which on tokens, roles and users say that they were imported.
+/// The first data format in which tokens, roles and users are marked as imported.
 pub const FORMAT: u32 = 5;
 
-/// One sort of thing that an engine takes over.
+/// Imports one type of item into an engine.
 #[derive(Clone, Copy)]
 pub struct Importer {
-    /// What the paths of these things begin with, below the mount. Of an engine's importers the first that fits counts.
+    /// The mount-relative path prefix of these items. The first matching importer of an engine is used.
     pub below: &'static str,
-    /// What audit records call them.
+    /// The object name in audit records.
     pub object: &'static str,
-    /// What is here now, without what changes by mere use.
+    /// Reads the item's local state, excluding fields that change through normal use.
     pub look: fn(&mut Draft<'_>, At<'_>) -> Result<Option<SecretBytes>, Refusal>,
-    /// Reads and checks what came, before any lock is taken.
+    /// Parses and validates the input, before any lock is taken.
     pub prepare: for<'a> fn(At<'a>, Given<'a>) -> Result<Prepared<'a>, Refusal>,
-    /// Removes what is here.
+    /// Removes the local item.
     pub remove: fn(&mut Draft<'_>, At<'_>) -> Result<(), Refusal>,
-    /// Whether the ledger remembers a removal here also when a snapshot lacks the thing: a later one may have it again.
+    /// Whether the ledger retains a local removal even when a snapshot lacks the item, since a later snapshot may
+    /// contain it again.
     pub keeps_removals: bool,
-    /// Where each thing gets an audit record of its own: fills it in.
+    /// Fills in the audit record, if each item gets its own.
     pub tell: Option<fn(&Keys, At<'_>, Change, &mut Facts)>,
 }
 
-/// What happens to a thing.
+/// The change made to an item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// It is new or replaced.
+    /// The item is created or replaced.
     Put,
-    /// It is removed.
+    /// The item is removed.
     Removed,
 }
 
-/// Which thing is meant.
+/// Identifies the item being imported.
 #[derive(Clone, Copy, Debug)]
 pub struct At<'a> {
-    /// The thread's parts.
+    /// The worker of this thread.
     pub worker: &'a Worker,
-    /// The cluster that it comes from.
+    /// The id of the source cluster.
     pub source: Id,
-    /// Its mount here.
+    /// The local mount.
     pub mount: &'a Mount,
-    /// The import may write and remove all secrets of that mount.
+    /// Authorizes the import to write and remove all secrets of that mount.
     pub operator: OperatorAuthorization,
-    /// Its path below the mount.
+    /// The item's path relative to the mount.
     pub path: &'a str,
-    /// The same without [`Importer::below`].
+    /// The path without [`Importer::prefix`].
     pub name: &'a str,
     /// Whether the caller has a root token.
     pub by_root: bool,
 }
 
-/// What came.
+/// The input for one item.
 #[derive(Clone, Copy)]
 pub struct Given<'a> {
     /// JSON text.
@@ -83,41 +84,42 @@ pub struct Given<'a> {
     pub partial: bool,
 }
 
-/// A thing that is ready to be put.
+/// An item that is ready to be written.
 pub struct Prepared<'a> {
-    /// Puts it. It may run several times; after a refusal the whole command is dropped.
+    /// Writes the item. May run several times; an error discards the whole command.
     pub put: Put<'a>,
-    /// What [`Importer::look`] gives afterwards, if that is known now: what is here may be the same already.
+    /// The result of [`Importer::read_state`] after the write, if known in advance. The local item may already match
+    /// it.
     pub state: Option<SecretBytes>,
-    /// Whether `put` keeps what was changed here, so that changes on both sides are no conflict.
+    /// Whether `put` preserves local changes, so that changes on both sides do not conflict.
     pub merges: bool,
-    /// What is different here.
+    /// A note on how the imported item differs from the source.
     pub note: Option<String>,
 }
 
 type Put<'a> = Box<dyn Fn(&mut Draft<'_>) -> Result<(), Refusal> + 'a>;
 
 impl<'a> Prepared<'a> {
-    /// By how it is put.
+    /// Creates a prepared item from its write function.
     pub fn new(put: impl Fn(&mut Draft<'_>) -> Result<(), Refusal> + 'a) -> Self {
         Self { put: Box::new(put), state: None, merges: false, note: None }
     }
 }
 
 impl<'a> Given<'a> {
-    /// The content as one of the types of [`content`](keyward_api::import::content).
+    /// Parses the content as one of the types in [`content`](keyward_api::import::content).
     ///
     /// # Errors
-    /// It is another. The text quotes nothing of it.
+    /// The content has another shape. The message quotes none of it.
     pub fn read<T: DeserializeOwned>(self) -> Result<T, Refusal> {
         serde_json::from_str(self.content).map_err(|_| unknown_form())
     }
 
-    /// The content as the parameters of a write that declares `fields`, and a note that names those which are set and mean
-    /// nothing here.
+    /// Parses the content as the parameters of a write that declares `fields`. Also returns a note naming the
+    /// parameters that are set but unsupported.
     ///
     /// # Errors
-    /// It is no object, or a parameter has another type.
+    /// The content is not an object, or a parameter has the wrong type.
     pub fn params(self, fields: &[Field]) -> Result<(Params<'a>, Option<String>), Refusal> {
         let body = Object::parse(self.content.as_bytes(), &Limits::DEFAULT).map_err(|_| unknown_form())?;
         let params = Params::from_body(body, Check::Handler);
@@ -133,33 +135,33 @@ impl<'a> Given<'a> {
     }
 }
 
-/// The refusal of something that is not what this release of the command line sends.
+/// The error for input that this release of the CLI would not send.
 pub fn unknown_form() -> Refusal {
-    Refusal::malformed("the server does not know this form of an import: use the command line of the server's release")
+    Refusal::malformed("unsupported import format: use the CLI of the same release as the server")
 }
 
-/// The refusal of a thing that waits for another change. A dry run, in which nothing changes, does not count it.
+/// The error for an item that depends on another change. A dry run, which changes nothing, does not count it.
 pub fn waits(why: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal::AbsentBecause(why.into())
 }
 
-/// An id that the source wrote as a UUID.
+/// Parses an id that the source wrote as a UUID.
 ///
 /// # Errors
-/// It is none.
+/// The text is not a UUID.
 pub fn id_of(text: &str) -> Result<Id, Refusal> {
-    Id::from_uuid(text).ok_or(Refusal::malformed("an id is no UUID"))
+    Id::from_uuid(text).ok_or(Refusal::malformed("an id is not a UUID"))
 }
 
-/// For [`Importer::look`]: a value as JSON.
+/// Serializes a value as JSON, for [`Importer::read_state`].
 ///
 /// # Errors
-/// None in practice: plain data always serialises.
+/// None in practice: plain data always serializes.
 pub fn state_of(value: &impl Serialize) -> Result<SecretBytes, Refusal> {
     serde_json::to_vec(value).map(SecretBytes::new).map_err(|error| Refusal::internal(error.to_string()))
 }
 
-/// The mount here that came from the one with this UUID at the source, if it still stands.
+/// Returns the local mount imported from the source mount with this UUID, if it still exists.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -176,7 +178,7 @@ pub fn mount_of(draft: &mut Draft<'_>, at: At<'_>, uuid: &str) -> Result<Option<
     Ok(mount.transpose()?.filter(|mount| mount.closed != Some(mounts::Closed::Removing)))
 }
 
-/// The refusal of a thing whose place something else has.
+/// The error for an item whose path or name is already in use.
 pub fn taken(why: impl Into<Cow<'static, str>>) -> Refusal {
     Refusal::Forbidden(why.into())
 }

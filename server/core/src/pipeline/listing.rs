@@ -1,4 +1,4 @@
-//! What a listing shows: the names that the policy lets through, cut to the page that was asked for.
+//! List responses: filters names by policy and paginates them.
 
 use keyward_policy::KeysFilter;
 use keyward_wire::answer::Answer;
@@ -8,22 +8,22 @@ use serde_json::json;
 use crate::pipeline::context::Context;
 use crate::error::Refusal;
 
-/// The parameters of a page.
+/// The pagination parameters.
 pub const FIELDS: [Field; 2] = [Field::text("after"), Field::limit("limit")];
 
-/// The answer that lists the [`page`] of sorted names.
+/// Builds the response that lists the [`page`] of sorted names.
 ///
 /// # Errors
-/// [`Refusal::Absent`] for an empty one, and those of [`page`].
+/// [`Refusal::Absent`] if the page is empty, and the errors of [`page`].
 pub fn answer(context: &Context<'_>, names: Vec<String>) -> Result<Answer, Refusal> {
     let keys = page(context, names)?;
     if keys.is_empty() { Err(Refusal::Absent) } else { Ok(Answer::data(&json!({ "keys": keys }))) }
 }
 
-/// Of sorted names those that this request gets: filtered first, then cut to its page.
+/// Filters sorted names by policy, then returns the requested page.
 ///
 /// # Errors
-/// A parameter is not of its type, or sealed meanwhile.
+/// A parameter has the wrong type, or the server has been sealed.
 pub fn page(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
     if let Some(filter) = context.permit.keys_filter() {
         names = readable(context, filter, names)?;
@@ -31,10 +31,10 @@ pub fn page(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>
     cut(context, names)
 }
 
-/// Cuts sorted names that passed the filter to the page of this request.
+/// Returns the requested page of sorted names that are already filtered.
 ///
 /// # Errors
-/// A parameter is not of its type.
+/// A parameter has the wrong type.
 pub fn cut(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>, Refusal> {
     let after = context.params.string("after")?.unwrap_or_default();
     if !after.is_empty() {
@@ -46,10 +46,11 @@ pub fn cut(context: &Context<'_>, mut names: Vec<String>) -> Result<Vec<String>,
     Ok(names)
 }
 
-/// How many names at most: the policy's cap, else what the request asks for. `max` and nothing mean all.
+/// The page size: the policy's limit if it has one, otherwise the requested one. `None` (for `max` or no limit) means
+/// all names.
 ///
 /// # Errors
-/// `limit` is no number.
+/// `limit` is not a number.
 pub fn limit(context: &Context<'_>) -> Result<Option<usize>, Refusal> {
     if let Some(cap) = context.permit.pagination_limit() {
         return Ok(usize::try_from(cap).ok().filter(|cap| *cap > 0));
@@ -61,10 +62,10 @@ pub fn limit(context: &Context<'_>) -> Result<Option<usize>, Refusal> {
     Ok(asked?.and_then(|asked| usize::try_from(asked).ok()).filter(|asked| *asked > 0))
 }
 
-/// The names that pass the filter of the policy that allowed the listing.
+/// Returns the names that pass the key filter of the policy that allowed the listing.
 ///
 /// # Errors
-/// Sealed meanwhile.
+/// The server has been sealed.
 pub fn readable(context: &Context<'_>, filter: &KeysFilter, names: Vec<String>) -> Result<Vec<String>, Refusal> {
     let rights = context.rights()?;
     Ok(names.into_iter().filter(|name| rights.show(filter, &context.request.path, name)).collect())

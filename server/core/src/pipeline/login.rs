@@ -1,8 +1,9 @@
-//! Log-ins: from what a method finds out about a caller to a token.
+//! Logins: from an auth method's verification of the caller to a token.
 //!
-//! A log-in has two halves. The first one, the method's handler, does the slow work and refuses wrong credentials by the state
-//! that it can read. It gives a [`Claim`], which runs inside the command that writes the token: it looks again, takes a use of
-//! what can be used up, and says who calls. So nothing is used up without a token, and nothing twice.
+//! A login has two phases. First, the method's handler does the slow work and rejects invalid credentials based on the
+//! state it can read. It returns a [`Claim`], which then runs inside the command that writes the token: it checks
+//! again, consumes a use of limited-use credentials, and identifies the caller. So credentials are never consumed
+//! without a token being issued, and never twice.
 
 pub mod lockout;
 
@@ -46,25 +47,25 @@ use crate::runtime::worker::Worker;
 use crate::tables::mounts;
 use crate::tables::mounts::Mount;
 
-/// What log-ins share, of all methods and threads.
+/// Login state shared by all auth methods and threads.
 #[derive(Debug)]
 pub struct Logins {
-    /// Wrong credentials, counted.
+    /// Counts of failed logins, for lockouts.
     pub failures: lockout::Failures,
-    /// For the hashing of passwords.
+    /// Limits concurrent password hashing.
     pub turns: Arc<turns::Turns>,
-    /// Why the last log-ins were refused.
+    /// The causes of recent login failures.
     pub causes: causes::Causes,
-    /// Configurations and roles, parsed.
+    /// Parsed configurations and roles.
     pub parsed: parsed::Cache,
-    /// What a method read for credentials that were right, by their keyed hash.
+    /// Data that a method read for valid credentials, by their keyed hash.
     pub proven: Copies<Box<dyn Any + Send + Sync>>,
-    /// Whom callers stood for at their last log-in.
+    /// The entities of callers at their last login.
     admitted: Copies<admitted::Admitted>,
 }
 
 impl Logins {
-    /// Drops what a sealed node must not keep.
+    /// Drops the data that a sealed node must not hold.
     pub fn clear(&self) {
         self.causes.clear();
         self.parsed.clear();
@@ -87,61 +88,61 @@ impl Default for Logins {
     }
 }
 
-/// The second half of a log-in. It may run several times, and the last time counts.
+/// The second phase of a login. It may run several times; only the last run takes effect.
 pub struct Claim<'a>(Box<Confirm<'a>>);
 
-/// Looks again, in the command that makes the token.
+/// Checks the login again, in the command that creates the token.
 type Confirm<'a> = dyn FnMut(&mut Draft<'_>) -> Result<Who, Refusal> + 'a;
 
-/// Who calls, as a log-in method tells.
+/// The caller, as identified by an auth method.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Who {
-    /// The name that stands for the caller within the mount, for as long as it is the same one: a user's name, a role's id.
+    /// The caller's stable name within the mount, such as a user name or a role id.
     pub alias: String,
-    /// How look-ups show the token.
+    /// The token's display name.
     pub display_name: String,
-    /// What the method knows of the caller.
+    /// Metadata about the caller.
     pub metadata: BTreeMap<String, String>,
-    /// What the token may be.
+    /// The token settings.
     pub settings: Settings,
-    /// What an outside issuer says about the caller, if the method trusts one.
+    /// The claims of an external issuer about the caller, if the method trusts one.
     pub asserted: Option<Asserted>,
-    /// Whether the alias gets `metadata`, too. For methods without an outside issuer.
+    /// Whether `metadata` is also stored on the alias. For methods without an external issuer.
     pub metadata_on_alias: bool,
 }
 
-/// What a token of a log-in method may be by now, where it is renewed.
+/// Returns the current settings for a token of an auth method when it is renewed.
 pub type Renew = fn(&mut Draft<'_>, &Mount, &Token, &Context<'_>) -> Result<Settings, Refusal>;
 
-/// Those who log in by a method, for who asks what they may do.
+/// Access to the users or roles of an auth method, for queries about their rights.
 #[derive(Clone, Copy)]
 pub struct Holders {
-    /// What one of them is called: `user`, `role`.
+    /// The method's term for an account: `user` or `role`.
     pub noun: &'static str,
-    /// The names of all at a mount, in order.
+    /// Returns the sorted names of all accounts of a mount.
     pub names: fn(&Worker, &Mount) -> Result<Vec<String>, Refusal>,
-    /// The one of this name.
+    /// Looks up an account by name.
     pub find: fn(&Worker, &Mount, &str) -> Result<Option<Holder>, Refusal>,
 }
 
 /// A user or a role.
 #[derive(Clone, Debug)]
 pub struct Holder {
-    /// The name that stands for it within the mount, as in [`Who`].
+    /// The alias name within the mount, as in [`LoginIdentity`].
     pub alias: String,
     /// The metadata that all of its tokens have.
     pub metadata: BTreeMap<String, String>,
-    /// What its tokens may be.
+    /// The settings of its tokens.
     pub settings: Settings,
 }
 
-/// A log-in is refused no earlier than this after it began. WHY: a client that guesses waits for each answer, so it cannot keep
-/// the server busy with refusals; and the time tells nothing.
+/// Minimum duration of a failed login. A client that guesses waits for each response, so it cannot keep the server busy
+/// with failures, and the timing reveals nothing.
 pub const REFUSED_MIN: Duration = Duration::from_millis(250);
-/// Longest name of a user or a role, in bytes.
+/// Maximum length of a user or role name, in bytes.
 const NAME_BYTES_MAX: usize = 512;
 
-/// Whether a user or a role can have this name: letters, digits and `_`, and within it also `-` and `.`.
+/// Whether this is a valid user or role name: letters, digits and `_`, plus `-` and `.` except at either end.
 pub fn is_name(text: &str) -> bool {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     text.len() <= NAME_BYTES_MAX
@@ -150,12 +151,13 @@ pub fn is_name(text: &str) -> bool {
         && text.chars().all(|c| is_word(c) || c == '-' || c == '.')
 }
 
-/// The one form of the name of a user or a role that a path has: lower case.
+/// Returns the canonical (lowercase) form of a user or role name from a path.
 ///
-/// WHY it asks the policy: that judged the path as it came, and a rule about `role/web` must hold for `role/Web`, too.
+/// The policy is checked again because it saw the path as sent, and a rule about `role/web` must also apply to
+/// `role/Web`.
 ///
 /// # Errors
-/// [`Refusal::Denied`]: the caller may not do this to the name in its one form.
+/// [`Refusal::Denied`]: the operation is not allowed on the canonical name.
 pub fn one_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
     let name = given.to_ascii_lowercase();
     if name == given {
@@ -177,16 +179,16 @@ pub fn one_name(context: &Context<'_>, given: &str) -> Result<String, Refusal> {
 }
 
 impl<'a> Claim<'a> {
-    /// The second half, as a closure.
+    /// Creates a claim from a closure.
     pub fn new(confirm: impl FnMut(&mut Draft<'_>) -> Result<Who, Refusal> + 'a) -> Self {
         Self(Box::new(confirm))
     }
 }
 
-/// A log-in: the method finds out who calls, then its token is made.
+/// Runs a login: the auth method authenticates the caller, then the token is issued.
 ///
 /// # Errors
-/// What the method refuses, or the token cannot be written.
+/// The method rejects the login, or the token cannot be written.
 pub(super) async fn run(context: &Context<'_>, find_out: Reply<'_, Claim<'_>>) -> Result<Answer, Refusal> {
     let method = context.mount()?.engine.map_or("", |engine| engine.kind);
     context.note(|facts| {
@@ -209,7 +211,7 @@ pub(super) async fn run(context: &Context<'_>, find_out: Reply<'_, Claim<'_>>) -
     }
 }
 
-/// Says in the record of a log-in who calls.
+/// Sets the caller in the audit record of a login.
 fn note_caller(context: &Context<'_>, principal: Principal) {
     context.note(|facts| {
         if let Some(login) = &mut facts.login {
@@ -218,7 +220,7 @@ fn note_caller(context: &Context<'_>, principal: Principal) {
     });
 }
 
-/// Makes the token of a log-in, in the command that confirms it.
+/// Issues the token of a login, in the command that confirms the claim.
 async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Refusal> {
     let (mount, format) = (context.mount()?, context.worker.tables()?.format);
     let subjects = context.worker.app.barrier.generations().of(Table::Subjects);
@@ -250,7 +252,7 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Re
                 settings::Kind::Default | settings::Kind::Service => {
                     let text = token::fresh(draft.entropy());
                     let key = token::key_of(draft.keyring(), text.expose());
-                    token::put_new(draft, &key, &token, &mount.id.0)?; // it ends with the method
+                    token::put_new(draft, &key, &token, &mount.id.0)?; // revoked when the method is disabled
                     text
                 }
             };
@@ -268,11 +270,11 @@ async fn issue(context: &Context<'_>, mut claim: Claim<'_>) -> Result<Answer, Re
     Ok(answer)
 }
 
-/// What a token may be that a log-in made, by its user or role as that is now, and the mount of the method. `None` for a token
-/// that no log-in made.
+/// Returns the current settings of the user or role that a token logged in with, and the auth mount. `None` if the
+/// token did not come from a login.
 ///
 /// # Errors
-/// The method refuses to renew it, or its policies would be others.
+/// The method rejects the renewal, or the token's policies would change.
 pub fn renewal(
     draft: &mut Draft<'_>,
     context: &Context<'_>,

@@ -1,17 +1,17 @@
-//! The policy enforcement point: the life of a request, on one page.
+//! The policy enforcement point (PEP), through which every request of every API passes.
 //!
-//! Six steps, in this order, for every request of every face. Each step consumes the proof that the one before made;
-//! the proofs have private fields, so that no other file can make one or skip a step. What an endpoint demands is said in its
-//! own row of the table of endpoints ([`Endpoint`](crate::pipeline::endpoint::Endpoint)). Refusals take the same road: one place
-//! records them, one place renders them (`life`).
+//! The steps are authenticate, canonicalise, decide, execute, record and respond. Each consumes a proof made by the previous one;
+//! the proofs have private fields, so that no other module can forge one or skip a step. An endpoint declares its requirements
+//! in its [`Endpoint`](crate::pipeline::endpoint::Endpoint). All errors take one path too: [`lifecycle`]
+//! records and renders them.
 //!
 //! ```
-//! // Others may name a permit,
+//! // Other modules can name a permit,
 //! fn named(_: crate::pipeline::pep::Permit) {}
 //! ```
 //!
 //! ```compile_fail
-//! // and cannot see into one, nor make one.
+//! // but cannot access its fields or construct one.
 //! fn opened(permit: crate::pipeline::pep::Permit) {
 //!     let _ = permit.caller;
 //! }
@@ -59,38 +59,39 @@ use crate::request::evidence::Sender;
 use crate::request::{Reply, Request};
 use crate::runtime::worker::Worker;
 
-/// What a request is told that presents a grant where none is taken.
-const NO_GRANT: &str = "Keyward-Grant is taken where `/v1/secrets` reads a value, and nowhere else: nothing was done";
+/// Error message for a request that presents a grant to an endpoint that accepts none.
+const NO_GRANT: &str = "Keyward-Grant is accepted only for reading a value under `/v1/secrets`: nothing was done";
 
-/// Step 1's proof: who is calling.
+/// The proof of step 1: the authenticated caller.
 #[derive(Debug, Default)]
 pub struct Caller {
     session: Option<Arc<Session>>,
-    /// The token's uses are limited, and this request is one.
+    /// Whether this request must consume a use of a limited-use token.
     counts: bool,
-    /// This request took the token's last use: the token ends with it.
+    /// Whether this request consumed the token's last use, so that the token is revoked afterwards.
     last_use: bool,
-    /// What the sender proved beside the token.
+    /// The sender proof that accompanied the token.
     sender: Sender,
 }
 
-/// Step 2's proof: what is called, in the one form that policy, audit and store all use.
+/// The proof of step 2: the request's target, in the canonical form that policy, audit and storage all use.
 pub struct Target {
     route: Route,
-    /// Of another face than Vault's: what the request means.
+    /// The parsed request, for an API other than Vault's.
     call: Option<Box<dyn Call>>,
 }
 
-/// Step 3's proof: it may be done.
+/// The proof of step 3: the request is authorized.
 #[derive(Debug)]
 pub struct Permit {
     caller: Caller,
     target: Target,
-    /// Only because the same was done before: nothing may be done, the caller may be told so.
+    /// Whether the request is permitted only as the retry of a completed one: it may get the earlier result but must
+    /// not execute.
     again: bool,
-    /// Only if it is this one of create and update, which the handler has to find out.
+    /// `Create` or `Update`, if the caller may do only one of them. The handler determines which applies.
     only: Option<Operation>,
-    /// The grant by which it may be done.
+    /// The grant that authorizes the request.
     grant: Option<Box<Presented>>,
     by_acl: bool,
     sudo: bool,
@@ -98,14 +99,14 @@ pub struct Permit {
     keys_filter: Option<Box<KeysFilter>>,
 }
 
-/// Step 5's result: an answer that nobody sees without a receipt.
+/// The result of step 4: a response that is not disclosed without an audit receipt.
 #[derive(Debug)]
 pub struct Undisclosed {
     answer: Answer,
     receipt: Option<Receipt>,
 }
 
-/// All steps. `None`: the request needs a task of its own, and nothing was done yet.
+/// Runs all steps. Returns `None` if the request needs its own task; nothing has been done in that case.
 async fn steps(
     worker: &Worker,
     request: &Request,
@@ -117,23 +118,23 @@ async fn steps(
     let params = &params;
     let caller = authenticate(worker, request, params, &route, facts)?;
     if caller.counts && footing == life::Footing::Connection {
-        return Ok(None); // to take a use is a change
+        return Ok(None); // consuming a token use is a write
     }
     let caller = if caller.counts { Box::pin(uses::count(worker, caller, facts)).await? } else { caller };
     let spent = caller.last_use.then(|| caller.session.clone()).flatten();
     let permit = canonicalise(worker, request, params, route, facts)
         .and_then(|target| decide(worker, request, params, caller, target, facts));
     if footing == life::Footing::Connection && permit.as_ref().is_ok_and(Permit::owes) {
-        return Ok(None); // to take a use of a grant is one, too
+        return Ok(None); // so is consuming a grant use
     }
     let outcome = match &permit {
         Ok(permit) => finish(worker, request, params, permit, facts).await,
         Err(refusal) => Err(refusal.clone()),
     };
     if let Some(session) = spent {
-        // The answer stands: nobody can use the token any more, and what is left of it is a row.
+        // A failure here does not affect the response: the token is already unusable, and only its row remains.
         if let Err(refusal) = Box::pin(uses::end_spent(worker, request, &session)).await {
-            tracing::warn!(request.id = %request.id, ?refusal, "a token stays in its row after its last use");
+            tracing::warn!(request.id = %request.id, ?refusal, "cannot revoke a token after its last use");
         }
     }
     outcome.map(Some)
@@ -152,8 +153,8 @@ async fn finish(
     Ok(respond(answer, receipt))
 }
 
-/// Step 1. A token is looked up by its keyed hash; an expired or spent one is none, and so is one that is bound to other
-/// addresses. Counts a use where uses are limited.
+/// Step 1. Looks up the token by its keyed hash. A token that is expired, used up or bound to other addresses is
+/// treated as absent. Determines whether the request consumes a use.
 fn authenticate(
     worker: &Worker,
     request: &Request,
@@ -198,10 +199,11 @@ fn authenticate(
     Ok(Caller { session: Some(session), counts, sender, ..Caller::default() })
 }
 
-/// The session of a request's token, if that is valid from the request's address. Refuses the token of a disabled entity.
+/// Returns the session of the request's token, if it is valid from the client's address. Rejects the token of a
+/// disabled entity.
 fn session(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result<Option<Arc<Session>>, Refusal> {
     let session = request.token().map(|token| worker.session(token)).transpose()?.flatten();
-    // The record says who called, whatever becomes of the rest.
+    // The audit record names the caller regardless of the outcome.
     facts.borrow_mut().token = session.as_ref().map(|session| Arc::clone(&session.name));
     let session = session.filter(|session| session.token.admits(request.source));
     if let Some(session) = &session
@@ -212,8 +214,8 @@ fn session(worker: &Worker, request: &Request, facts: &RefCell<Facts>) -> Result
     Ok(session)
 }
 
-/// Step 2. Text and the table of mounts only; whether the thing exists plays no part. (The native face also finds the
-/// path that an id stands for; an id that stands for none is refused like one that may not be used.)
+/// Step 2. Uses only the request and the mount table; whether the target exists is irrelevant. (The native API also
+/// resolves an id to its path; an unknown id is denied like a forbidden one.)
 fn canonicalise(
     worker: &Worker,
     request: &Request,
@@ -225,7 +227,7 @@ fn canonicalise(
         return Ok(Target { route, call: None });
     }
     if route.mounts_generation.is_none() {
-        worker.tables()?; // says why the mounts cannot be read
+        worker.tables()?; // reports why the mounts cannot be read
     }
     if let Act::Call(read) = route.endpoint.act {
         let call = read(worker, request, params, &mut facts.borrow_mut())?;
@@ -246,8 +248,8 @@ fn canonicalise(
     Ok(Target { route, call: None })
 }
 
-/// Step 3. The token's policies; a path that needs `sudo` needs it in addition. No rule: no. About secrets others have a say, too,
-/// where there are any: see [`decision`](crate::authorization::decision).
+/// Step 3. Checks the token's policies, including `sudo` on paths that require it. Denies by default. For secrets, any
+/// Cedar rules apply too: see [`decision`](crate::authorization::decision).
 fn decide(
     worker: &Worker,
     request: &Request,
@@ -287,7 +289,8 @@ fn decide(
     })
 }
 
-/// Step 5. Reads compute, writes commit with their intent. What comes out is not seen before step 4's receipt.
+/// Step 4. Runs the handler. Writes commit together with their audit intent. The response is not disclosed before the
+/// receipt of step 5.
 async fn act(
     worker: &Worker,
     request: &Request,
@@ -300,18 +303,18 @@ async fn act(
     }
     let context = Context::new(worker, request, params, permit, facts);
     let route = &permit.target.route;
-    // Reads are answered on the spot. What may wait has a future of its own: it is large, and moved with every request
-    // if it is part of this one.
+    // Synchronous reads are handled inline. Handlers that may wait are boxed: their futures are large, and would be
+    // moved with every request if they were part of this one.
     let acted = match route.endpoint.act {
         _ if route.wrong_verb => Err(route.endpoint.guard.wrong_verb()),
-        Act::Now(answer) if !route.changes => {
-            context.serving().and_then(|()| answer(&context, route.captured(request)))
+        Act::Now(handler) if !route.changes => {
+            context.serving().and_then(|()| handler(&context, route.captured(request)))
         }
         _ => match context.refuse_again() {
-            Ok(()) if permit.again => Err(Refusal::Denied), // it was forgotten meanwhile
+            Ok(()) if permit.again => Err(Refusal::Denied), // the idempotency key has expired since
             Ok(()) => match context.serving() {
                 Ok(()) if permit.grant.is_some() => Box::pin(answer_by_grant(&context, permit)).await,
-                Ok(()) => answer(&context, permit).await,
+                Ok(()) => call_handler(&context, permit).await,
                 Err(refusal) => Err(refusal),
             },
             Err(refusal) => Err(refusal),
@@ -331,20 +334,20 @@ async fn act(
     Ok(Undisclosed { answer, receipt: context.into_receipt() })
 }
 
-/// What the endpoint answers, if it may wait or change something. Each handler's future has a size of its own, and is boxed by
-/// itself: a write does not pay for the largest.
-fn answer<'a>(context: &'a Context<'a>, permit: &'a Permit) -> Reply<'a> {
+/// Calls a handler that may wait or write. Each handler's future is boxed separately, so that a write does not pay for
+/// the size of the largest.
+fn call_handler<'a>(context: &'a Context<'a>, permit: &'a Permit) -> Reply<'a> {
     let captured = permit.target.route.captured(context.request);
     match (permit.target.route.endpoint.act, &permit.target.call) {
-        (Act::Now(answer), _) => Box::pin(ready(answer(context, captured))),
-        (Act::Later(answer), _) => answer(context, captured),
+        (Act::Now(handler), _) => Box::pin(ready(handler(context, captured))),
+        (Act::Later(handler), _) => handler(context, captured),
         (Act::Login(find_out), _) => Box::pin(login::run(context, find_out(context, captured))),
         (Act::Call(_), Some(call)) => call.act(context),
-        (Act::Call(_), None) => Box::pin(ready(Err(Refusal::internal("a call that was not read")))),
+        (Act::Call(_), None) => Box::pin(ready(Err(Refusal::internal("the call was not parsed")))),
     }
 }
 
-/// The same by a grant: what it owes is in the log first.
+/// Like [`call_handler`], for a request authorized by a grant: its pending write is committed first.
 async fn answer_by_grant(context: &Context<'_>, permit: &Permit) -> Result<Answer, Refusal> {
     let (Some(grant), Some(call)) = (&permit.grant, &permit.target.call) else { return Err(Refusal::Denied) };
     let wanted = call.wanted().ok_or(Refusal::Denied)?;
@@ -355,12 +358,12 @@ async fn answer_by_grant(context: &Context<'_>, permit: &Permit) -> Result<Answe
     let told = context.facts().borrow().version;
     let answer = call.act(context).await?;
     if context.facts().borrow().version != told {
-        context.record_anew(); // another version became the current one meanwhile
+        context.record_anew(); // the current version changed in between
     }
     Ok(answer)
 }
 
-/// Step 4. For what changed nothing, and for what is about to be disclosed: the record is durable before the answer.
+/// Step 5. Makes the audit record durable before the response, unless a write already carried it.
 async fn record(
     worker: &Worker,
     request: &Request,
@@ -372,18 +375,19 @@ async fn record(
     if let Some(receipt) = receipt {
         return Ok((receipt, answer));
     }
-    // Status that is asked all the time and says nothing of any secret: the listed exception from the audit.
+    // The documented exception to auditing: status endpoints that are polled constantly and reveal nothing about
+    // secrets.
     if permit.target.route.endpoint.guard.is_open(&worker.app.config.listen) && request.operation == Operation::Read {
         return Ok((Receipt::of_open_status(), answer));
     }
     let recorded = worker.record(&facts.borrow(), EventOutcome::Success, None);
     let repeated = facts.borrow().kind == EventKind::RequestRepeated;
-    // It was done before, whatever becomes of this record.
+    // The original request took effect even if this record fails.
     let receipt = recorded.await.map_err(|refusal| if repeated { Refusal::OutcomeUnknown } else { refusal })?;
     Ok((receipt, answer))
 }
 
-/// Step 6. Only with the receipt in hand.
+/// Step 6. Releases the response, which requires the audit receipt.
 fn respond(answer: Answer, _: Receipt) -> Answer {
     answer
 }
@@ -394,7 +398,7 @@ impl fmt::Debug for Target {
     }
 }
 
-/// Which version the parameters of a read name: the end of the URI that means the same.
+/// Returns the URI suffix for the version that the parameters of a read select.
 fn selector(params: &Params<'_>) -> Option<String> {
     match VersionSelector::from_params(params).ok()? {
         VersionSelector::Number(number) => Some(format!("?version={number}")),
@@ -403,10 +407,10 @@ fn selector(params: &Params<'_>) -> Option<String> {
     }
 }
 
-/// For paths without a guard of their own: a token with update and sudo on the path.
+/// For endpoints without a guard of their own: requires a token with `update` and `sudo` on the path.
 ///
 /// # Errors
-/// No such token; sealed meanwhile.
+/// The token is missing, invalid or lacks those rights, or the server has been sealed.
 pub fn demand_operator(context: &Context<'_>) -> Result<(), Refusal> {
     let worker = context.worker;
     let session = match context.request.token() {

@@ -18,16 +18,16 @@ use crate::tables::mounts::Mount;
 
 /// The external store of a mount. It checks no policy and writes no audit record.
 pub trait Provider {
-    /// The value of a version.
+    /// Reads the value of a version.
     fn read<'a>(&'a self, worker: &'a Worker, path: &'a str, which: Which) -> Reply<'a, Value>;
 
-    /// The metadata of a secret.
+    /// Reads the metadata of a secret.
     fn metadata<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, Metadata>;
 
-    /// The sorted names in a folder; those of folders end with a slash. [`Fault::Absent`] if there are none.
+    /// Lists the sorted names in a folder; subfolders end with a slash. [`Fault::Absent`] if there are none.
     fn list<'a>(&'a self, worker: &'a Worker, folder: &'a str) -> Reply<'a, Vec<String>>;
 
-    /// Refuses if the store takes no changes at all.
+    /// Fails if the store is read-only.
     ///
     /// # Errors
     /// [`Fault::Unsupported`]
@@ -38,7 +38,7 @@ pub trait Provider {
     /// Changes a secret.
     fn change<'a>(&'a self, worker: &'a Worker, path: &'a str, change: Change<'a>) -> Reply<'a, Changed>;
 
-    /// Whether a secret exists: `create` against `update`.
+    /// Whether a secret exists, to distinguish `create` from `update`.
     #[expect(clippy::disallowed_methods, reason = "a provider calls itself")]
     fn exists<'a>(&'a self, worker: &'a Worker, path: &'a str) -> Reply<'a, bool> {
         Box::pin(async {
@@ -50,16 +50,16 @@ pub trait Provider {
         })
     }
 
-    /// The configuration of the store's mount: the text of a JSON object.
+    /// Reads the configuration of the store's mount as the text of a JSON object.
     fn config<'a>(&'a self, _: &'a Worker) -> Reply<'a, Box<str>> {
-        Box::pin(ready(Err(Fault::Unsupported("it shows no settings").into())))
+        Box::pin(ready(Err(Fault::Unsupported("it does not expose its settings").into())))
     }
 
-    /// Changes it by the members of a JSON object.
+    /// Updates that configuration from the members of a JSON object.
     fn configure<'a>(&'a self, _: &'a Worker, _: &'a str) -> Reply<'a, Changed> {
-        Box::pin(ready(Err(Fault::Unsupported("its settings are changed where it stands").into())))
+        Box::pin(ready(Err(Fault::Unsupported("its settings must be changed in the store itself").into())))
     }
 }
 
-/// The provider of a mount: part of the declaration of its engine.
+/// Returns the provider of a mount. Part of an engine's declaration.
 pub type ProviderOf = fn(&Worker, &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal>;

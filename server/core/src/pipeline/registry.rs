@@ -1,4 +1,4 @@
-//! The list of everything that plugs in.
+//! The registry of plugins: engines, APIs, jobs, workflows and node calls.
 
 use crate::pipeline::endpoint::Engine;
 use crate::pipeline::router::Router;
@@ -9,18 +9,18 @@ use crate::runtime::state::NodeState;
 use crate::runtime::workflow::Workflow;
 use crate::tables::engine::{EngineType, EngineTypes, Stands};
 
-/// All that plugs in, known to the rooms below by this list only.
+/// All plugins. The core knows them only through this list.
 #[derive(Debug)]
 pub struct Registry {
-    /// Secrets engines, log-in methods, and the system's own paths.
+    /// Secrets engines, auth methods, and the system backend.
     pub engines: &'static [&'static Engine],
-    /// The native face: what answers below `secrets`, `grants` and `policies`.
+    /// The engines of the native API, under `secrets`, `grants` and `policies`.
     pub native: &'static [&'static Engine],
-    /// APIs beside `/v1`.
+    /// APIs outside `/v1`.
     pub routers: &'static [&'static Router],
-    /// What the server does by itself.
+    /// Background jobs.
     pub jobs: &'static [&'static [Job]],
-    /// Work that takes several commands.
+    /// Operations that span several commands.
     pub workflows: &'static [&'static Workflow],
     /// Calls between nodes.
     pub calls: &'static [NodeCall],
@@ -36,7 +36,7 @@ impl NodeState for Installed {
 }
 
 impl Registry {
-    /// Makes this the registry of a new node. Until then the node has no endpoints.
+    /// Installs this registry on a new node. Until then the node has no endpoints.
     pub fn install(&'static self, app: &App) {
         app.set_state(Installed(self));
         app.set_state(EngineTypes(self.engines.iter().map(|engine| *engine as &dyn EngineType).collect()));
@@ -47,17 +47,17 @@ impl Registry {
         app.state::<Installed>().0
     }
 
-    /// The engine with this name in the rows of mounts.
+    /// Returns the engine with this type name.
     pub fn engine(&self, kind: &str) -> Option<&'static Engine> {
         self.engines.iter().find(|engine| engine.kind == kind).copied()
     }
 
-    /// The API beside `/v1` that answers at a path, as sent.
+    /// Returns the API outside `/v1` that serves a raw request path.
     pub fn router(&self, path: &str) -> Option<&'static Router> {
         self.routers.iter().find(|router| path.starts_with(router.at)).copied()
     }
 
-    /// The part of the native face that answers at a path, and the path below it.
+    /// Returns the native API engine that serves a path, and the path relative to it.
     pub fn native<'a>(&self, path: &'a str) -> Option<(&'static Engine, &'a str)> {
         self.native.iter().find_map(|engine| match engine.stands {
             Stands::Fixed(place) => {
@@ -68,7 +68,8 @@ impl Registry {
         })
     }
 
-    /// The engine that answers at a path whatever stands in the table of mounts, and the path below it.
+    /// Returns the engine with a fixed path that serves `path` regardless of the mount table, and the path relative to
+    /// it.
     pub fn fixed<'a>(&self, path: &'a str) -> Option<(&'static Engine, &'a str)> {
         self.engines.iter().find_map(|engine| match engine.stands {
             Stands::Fixed(place) => path.strip_prefix(place).map(|rest| (*engine, rest)),

@@ -19,9 +19,9 @@ use crate::error::Refusal;
 use crate::pipeline::context::Context;
 use crate::pipeline::endpoint::Guard;
 
-/// An operation that a request can ask for.
+/// An operation that can be parsed from a request.
 pub trait Requested: SecretOperation + Sized {
-    /// Reads it from the request.
+    /// Parses the operation from the request.
     ///
     /// # Errors
     /// The request is malformed.
@@ -29,15 +29,15 @@ pub trait Requested: SecretOperation + Sized {
 }
 
 impl<'a> Context<'a> {
-    /// What the caller may do, for this request.
+    /// The caller's rights in the context of this request.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn rights(&self) -> Result<Rights<'_>, Refusal> {
         Ok(self.worker.rights(self.session()?)?.for_request(self.request, self.permit.sender().proof()))
     }
 
-    /// Decides about further secrets for the caller of this request.
+    /// Returns an authorizer for further secrets on behalf of this request's caller.
     ///
     /// # Errors
     /// The request has no token.
@@ -46,15 +46,15 @@ impl<'a> Context<'a> {
         Ok(Authorizer::new(self.worker, session, self.request, self.permit.sender().proof(), self.facts()))
     }
 
-    /// The authorization for this request, with the request's audit record.
+    /// Returns the authorization for this request, with the request's audit record.
     ///
     /// # Errors
-    /// The request is malformed; a policy refuses a route that it implies; the endpoint was permitted for another action.
+    /// The request is malformed, a policy denies an implied route, or the endpoint was permitted for another action.
     pub fn authorization<O: Requested>(&self) -> Result<Authorization<'a, O>, Refusal> {
         let (permit, route, call) = (self.permit, self.permit.route(), self.permit.call());
         let operation = O::from_request(self)?;
         if self.permitted_action() != Some(operation.action()) {
-            return Err(Refusal::internal("a handler asks for another action than its endpoint was permitted"));
+            return Err(Refusal::internal("a handler requested an action that its endpoint was not permitted"));
         }
         let mount = permit.mount().ok_or_else(|| Refusal::NoRoute(self.request.path.clone()))?;
         let (path, secret_id) = match call {
@@ -84,7 +84,7 @@ impl<'a> Context<'a> {
         Ok(authorizer.permitted(mount, (path, secret_id), operation, terms))
     }
 
-    /// The action that policies and rules decided about. Endpoints that judge the token themselves have none.
+    /// The action that policies and rules authorized. `None` for endpoints that check the token themselves.
     fn permitted_action(&self) -> Option<Action> {
         let endpoint = self.permit.route().endpoint;
         match self.permit.call() {
@@ -168,7 +168,7 @@ fn cas(params: &Params<'_>) -> Result<Option<i64>, Refusal> {
     Ok(options.map(|options| cas_parameter(Raw::trusted(&options))).transpose()?.flatten())
 }
 
-/// Vault's texts for a missing list differ in case between routes.
+/// Vault's messages for a missing list differ in case between routes.
 fn versions(params: &Params<'_>, missing: &'static str) -> Result<Vec<i64>, Refusal> {
     params.ints("versions")?.filter(|numbers| !numbers.is_empty()).ok_or_else(|| Refusal::malformed(missing))
 }

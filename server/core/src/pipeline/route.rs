@@ -1,4 +1,4 @@
-//! Which endpoint a request means.
+//! Routing: finds the endpoint of a request.
 
 use std::sync::Arc;
 
@@ -13,29 +13,29 @@ use crate::request::{Face, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
 
-/// The way to an endpoint. Found twice for a request that may run on another node: before that is decided, and again on the
-/// node that answers, whose table of mounts is the newest by then.
+/// The result of routing a request. A request that may be forwarded is routed twice: before that is decided, and again
+/// on the node that handles it, whose mount table is up to date by then.
 #[derive(Clone, Debug)]
 pub struct Route {
     /// The endpoint.
     pub endpoint: &'static Endpoint,
-    /// The request's verb is one that the endpoint does not take.
+    /// Whether the endpoint does not support the request's operation.
     pub wrong_verb: bool,
-    /// The mount that answers, where the table of mounts has it.
+    /// The mount that handles the request, if it is in the mount table.
     pub mount: Option<Arc<Mount>>,
-    /// The generation of the table of mounts; `None` if it could not be read.
+    /// The generation of the mount table; `None` if it could not be read.
     pub mounts_generation: Option<u64>,
-    /// Where in the request's path the part below the mount begins.
+    /// The offset in the request path where the mount-relative part starts.
     pub rest: usize,
-    /// Where the part begins and ends that the endpoint's wildcard stands for.
+    /// The range of the request path that the endpoint's wildcard captured.
     captured: (usize, usize),
-    /// Whether answering may change something.
+    /// Whether the request may write.
     pub changes: bool,
-    /// Which node answers.
+    /// The node that handles the request.
     pub runs: Runs,
 }
 
-/// There is no mount.
+/// The endpoint for paths outside every mount.
 const NOWHERE: Endpoint = Endpoint {
     name: "no mount",
     at: "**",
@@ -43,14 +43,14 @@ const NOWHERE: Endpoint = Endpoint {
     act: Act::Now(|context, _| Err(Refusal::NoRoute(context.request.path.clone()))),
     ..Endpoint::READ
 };
-/// The mount is of a kind that came with a later release.
+/// The endpoint for a mount whose type was added in a later release.
 const NO_ENGINE: Endpoint = Endpoint {
     name: "unknown engine",
     at: "**",
     verbs: &[],
     act: Act::Now(|_, _| {
         Err(Refusal::Unavailable(
-            "this node runs an older release of keyward, which does not know what stands at this mount: upgrade it, or ask \
+            "this node runs an older release of keyward, which does not support the type of this mount: upgrade it, or use \
              another node"
                 .into(),
         ))
@@ -59,8 +59,8 @@ const NO_ENGINE: Endpoint = Endpoint {
 };
 
 impl Route {
-    /// Finds the endpoint of a request. There always is one: wrong paths and verbs are refused by endpoints, too, once the
-    /// policies had their say.
+    /// Finds the endpoint of a request. This never fails: unknown paths and unsupported operations are rejected by
+    /// endpoints too, after the policy check.
     pub fn find(worker: &Worker, request: &Request) -> Self {
         let registry = Registry::of(&worker.app);
         if request.face == Face::Native {
@@ -99,7 +99,7 @@ impl Route {
         let runs = match endpoint.runs {
             Runs::LeaderKnowsMost if nobody_leads() => Runs::ThisNode,
             Runs::Leader if wrong_verb => Runs::ReadPoint,
-            // The leader is asked for reads anyway, and knows which proofs were taken.
+            // Reads contact the leader anyway, and it tracks which sender proofs have been used.
             Runs::ReadPoint if request.evidence.is_some() => Runs::Leader,
             runs => runs,
         };
@@ -108,17 +108,17 @@ impl Route {
         Self { endpoint, wrong_verb, mount, mounts_generation, rest: 0, captured: (0, 0), changes, runs }
     }
 
-    /// What the endpoint's wildcard stands for in the request's path.
+    /// The part of the request path that the endpoint's wildcard captured.
     pub fn captured<'a>(&self, request: &'a Request) -> &'a str {
         request.path.get(self.captured.0..self.captured.1).unwrap_or_default()
     }
 
-    /// Whether only this node can answer.
+    /// Whether only this node can handle the request.
     pub fn is_local(&self) -> bool {
         self.runs == Runs::ThisNode
     }
 
-    /// Whether only the leader can answer.
+    /// Whether only the leader can handle the request.
     pub fn needs_leader(&self) -> bool {
         match self.runs {
             Runs::ThisNode => false,
@@ -141,7 +141,7 @@ impl Route {
     }
 }
 
-/// Where `part` stands in `whole`, of which it is a part.
+/// Returns the range of `part` within `whole`, of which it must be a subslice.
 fn span(whole: &str, part: &str) -> (usize, usize) {
     if part.is_empty() {
         return (0, 0);

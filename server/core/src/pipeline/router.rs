@@ -1,8 +1,9 @@
-//! APIs beside `/v1`, made with axum: routers in front of the same enforcement point.
+//! APIs outside `/v1`: axum routers in front of the same enforcement point.
 //!
-//! A handler translates, and no more. It asks what a client would ask below `/v1` ([`Ask`]), through the [`Door`] that it finds in
-//! the request, and renders the answer. It decides nothing and reads no data; what it refuses, and what is refused to it, is a
-//! [`Stop`]. Handlers of axum may run on any thread and the enforcement point stays on its own: the door is what lies between.
+//! A handler only translates. It sends the request that a client would send under `/v1` ([`Subrequest`]) through the
+//! [`Dispatcher`] in the request's extensions, and renders the response. It makes no authorization decision and reads
+//! no data; its own errors and those of its subrequests are an [`EarlyExit`]. Axum handlers may run on any thread while
+//! the enforcement point is tied to one, so the dispatcher is a channel between them.
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::response::{IntoResponse, Response};
@@ -17,104 +18,104 @@ use tokio::sync::{mpsc, oneshot};
 use crate::error::Problem;
 use crate::error::Refusal;
 
-/// An API: where it stands, and its routes.
+/// An API: its path prefix and its routes.
 #[derive(Debug)]
 pub struct Router {
-    /// How its paths begin, with slashes at both ends.
+    /// The path prefix, with slashes at both ends.
     pub at: &'static str,
-    /// Its routes; a copy costs nothing.
+    /// Returns the routes, which are cheap to clone.
     pub routes: fn() -> axum::Router,
 }
 
-/// What a handler asks: a request below `/v1`.
+/// A request under `/v1` that a handler dispatches.
 #[derive(Clone, Debug)]
 pub struct Ask {
-    /// The verb.
+    /// The HTTP method.
     pub method: Method,
-    /// Path and query behind `/v1/`, escaped.
+    /// The escaped path and query after `/v1/`.
     pub target: String,
     /// The body.
     pub body: Option<Value>,
-    /// The secret that it is about, where the path does not say who keeps it.
+    /// The URI of the secret, since the path does not identify its store.
     pub about: Option<SecretUri>,
 }
 
-/// The answer.
+/// The response to a [`Subrequest`].
 #[derive(Clone, Debug)]
 pub struct Answered {
-    /// Its status.
+    /// The status code.
     pub status: StatusCode,
-    /// Its fields.
+    /// The headers.
     pub headers: HeaderMap,
-    /// All of it.
+    /// The complete body.
     pub body: Bytes,
 }
 
-/// Why a handler does not answer by itself.
+/// The reason why a handler does not produce its own response.
 #[derive(Clone, Debug)]
 pub enum Stop {
-    /// The request is refused. This is recorded, and told in the form of problem documents.
+    /// The request is rejected. The error is audited and rendered as a problem document.
     Refused(Refusal),
-    /// What was asked failed. That has a record, and is told as if the request was refused.
+    /// A subrequest failed and is already audited. The error is rendered like a rejection.
     Failed(Refusal),
-    /// The enforcement point refused what was asked: its answer stands.
+    /// The enforcement point rejected a subrequest; its response is returned unchanged.
     Answered(Box<Answered>),
-    /// The answer to this is the answer, as it comes: a stream.
+    /// The response to this subrequest is streamed to the client unchanged.
     Pass(Box<Ask>),
 }
 
-/// What a handler asked, and where the answer goes.
+/// A subrequest and the channel for its response.
 pub type Question = (Ask, oneshot::Sender<Answered>);
 
-/// The way from a handler to the enforcement point.
+/// The channel from a handler to the enforcement point.
 #[derive(Clone, Debug)]
 pub struct Door(mpsc::Sender<Question>);
 
 impl Door {
-    /// A door, and what comes through it.
+    /// Creates a dispatcher and the receiver of its subrequests.
     pub fn new() -> (Self, mpsc::Receiver<Question>) {
         let (sender, receiver) = mpsc::channel(1);
         (Self(sender), receiver)
     }
 
-    /// Asks the enforcement point, as the caller of this request.
+    /// Sends a subrequest to the enforcement point on behalf of this request's caller.
     ///
     /// # Errors
-    /// It refuses.
+    /// The subrequest is rejected.
     pub async fn ask(&self, ask: Ask) -> Result<Answered, Stop> {
         let (sender, receiver) = oneshot::channel();
         drop(self.0.send((ask, sender)).await);
-        let answered = receiver.await.map_err(|_| Refusal::internal("nobody is behind the door of a router"))?;
+        let answered = receiver.await.map_err(|_| Refusal::internal("the dispatcher of a router has no receiver"))?;
         if answered.status.is_success() { Ok(answered) } else { Err(Stop::Answered(Box::new(answered))) }
     }
 }
 
 impl Ask {
-    /// A request without a body.
+    /// Creates a subrequest without a body.
     pub fn new(method: Method, target: impl Into<String>) -> Self {
         Self { method, target: target.into(), body: None, about: None }
     }
 
-    /// With this body.
+    /// Sets the body.
     pub fn with(self, body: Value) -> Self {
         Self { body: Some(body), ..self }
     }
 
-    /// About a secret, by a path of its mount: `data`, `metadata` …
+    /// Creates a subrequest for a secret on one path family of its mount: `data`, `metadata` …
     pub fn about(method: Method, family: &str, uri: &SecretUri) -> Self {
-        // A path is escaped in a URI as it is in a request.
+        // Paths are escaped the same way in URIs and in requests.
         let target = format!("{}/{family}/{}", uri.mount(), uri.path());
         Self { about: Some(uri.clone()), ..Self::new(method, target) }
     }
 }
 
 impl Answered {
-    /// The body as JSON.
+    /// Parses the body as JSON.
     ///
     /// # Errors
-    /// It is none: a defect of ours.
+    /// The body is not JSON, which is a bug in the server.
     pub fn json(&self) -> Result<Value, Stop> {
-        serde_json::from_slice(&self.body).map_err(|_| Refusal::internal("an answer to a router is not JSON").into())
+        serde_json::from_slice(&self.body).map_err(|_| Refusal::internal("a response to a router is not JSON").into())
     }
 }
 
@@ -124,7 +125,7 @@ impl<E: Into<Refusal>> From<E> for Stop {
     }
 }
 
-/// Carried in the answer to whoever called the router, who does it.
+/// Passed in the response's extensions to the router's caller, which acts on it.
 impl IntoResponse for Stop {
     fn into_response(self) -> Response {
         let mut response = Response::default();
@@ -143,11 +144,11 @@ impl<S: Sync> FromRequestParts<S> for Door {
     type Rejection = Stop;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Stop> {
-        parts.extensions.get().cloned().ok_or_else(|| Refusal::internal("a router was called without a door").into())
+        parts.extensions.get().cloned().ok_or_else(|| Refusal::internal("a router was called without a dispatcher").into())
     }
 }
 
-/// The parameters of a query, each of which is known and stands once. `+` is a plus.
+/// Query extractor that rejects unknown and duplicate parameters. `+` is a literal plus sign.
 #[derive(Clone, Copy, Debug)]
 pub struct Query<T>(pub T);
 
@@ -162,7 +163,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
     }
 }
 
-/// The body, whose members are all known. That it is JSON of the strict kind was seen to before.
+/// Body extractor that rejects unknown members. The body has already been validated as strict JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Json<T>(pub T);
 
@@ -177,7 +178,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     }
 }
 
-/// What is wrong with the members of a request, by what the library says.
+/// Maps a deserialization error message to a problem.
 fn wrong(text: &str, twice: Problem) -> Refusal {
     Refusal::Problem(if text.contains("unknown field") {
         Problem::UNKNOWN_FIELD

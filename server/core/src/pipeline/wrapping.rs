@@ -1,4 +1,4 @@
-//! Response wrapping: an answer is kept sealed, and a token that opens it once goes out in its place.
+//! Response wrapping: the response is stored encrypted, and the client receives a single-use token that unwraps it.
 
 use keyward_model::event::EventKind;
 use keyward_model::{Secret, Table, Timestamp};
@@ -14,29 +14,30 @@ use crate::identity::token;
 use crate::identity::token::Token;
 use crate::identity::token::TokenKind;
 
-/// A wrapped answer, as kept in its row under the key of its token.
+/// A wrapped response, stored under the key of its wrapping token.
 #[derive(Serialize, Deserialize)]
 pub struct Wrapped {
-    /// Status of the answer.
+    /// The response's status code.
     pub status: u16,
-    /// Path that was asked.
+    /// The request path.
     pub path: String,
-    /// When it was wrapped.
+    /// The time of wrapping.
     pub created: Timestamp,
-    /// Whole seconds that it is kept.
+    /// The TTL in whole seconds.
     pub ttl_s: i64,
-    /// The same in nanoseconds.
+    /// The TTL in nanoseconds.
     pub ttl_nanos: i64,
-    /// Accessor of a token or secret id in the answer.
+    /// The accessor of a token or secret id in the response.
     pub accessor_inside: Option<String>,
-    /// The answer.
+    /// The response body.
     pub body: String,
 }
 
-/// Wraps an answer if the request asks for it and the answer can be: errors, 204 and bare answers cannot.
+/// Wraps a response if the request asks for it. Errors, 204 responses and responses without an envelope are never
+/// wrapped.
 ///
 /// # Errors
-/// The wrapping cannot be written.
+/// The wrapped response cannot be written.
 pub async fn wrap_if_asked(context: &Context<'_>, mut answer: Answer) -> Result<Answer, Refusal> {
     let Some(nanos) = asked(context) else { return Ok(answer) };
     let Form::Envelope(envelope) = &mut answer.form else { return Ok(answer) };
@@ -47,37 +48,37 @@ pub async fn wrap_if_asked(context: &Context<'_>, mut answer: Answer) -> Result<
     envelope.injected = false;
     let inside = envelope.accessor.take();
     let body =
-        String::from_utf8(answer.body(context.request.id)).map_err(|_| Refusal::internal("an answer is not UTF-8"))?;
+        String::from_utf8(answer.body(context.request.id)).map_err(|_| Refusal::internal("a response is not UTF-8"))?;
     let body = body.trim_end_matches('\n').to_owned();
     let path = context.request.path.clone();
-    // The action stays: the record of a wrapped read is the only one of that read.
+    // The action is unchanged: this is the only audit record of a wrapped read.
     context.note(|facts| (facts.kind, facts.engine) = (EventKind::WrapIssued, Some("wrapping")));
     issue(context, Sealing { status: answer.status, body, path, nanos, inside }, None).await
 }
 
-/// The time in nanoseconds for which the request wants its answer wrapped.
+/// The requested wrapping TTL in nanoseconds.
 pub fn asked(context: &Context<'_>) -> Option<i64> {
     context.request.wrap_ttl.map(|ttl| i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX))
 }
 
-/// What is to be wrapped.
+/// The parameters for wrapping a response.
 pub struct Sealing {
-    /// Status of the answer.
+    /// The response's status code.
     pub status: u16,
-    /// The answer.
+    /// The response body.
     pub body: String,
-    /// Path that was asked.
+    /// The request path.
     pub path: String,
-    /// Nanoseconds that it is kept.
+    /// The TTL in nanoseconds.
     pub nanos: i64,
-    /// Accessor of a token or secret id in the answer.
+    /// The accessor of a token or secret id in the response.
     pub inside: Option<String>,
 }
 
-/// Issues a wrapping token; `spent` is one that goes in the same command.
+/// Issues a wrapping token. `spent` is the key of a wrapping token to revoke in the same command.
 ///
 /// # Errors
-/// `spent` has nothing any more, or the wrapping cannot be written.
+/// `spent` no longer wraps anything, or the wrapped response cannot be written.
 pub async fn issue(context: &Context<'_>, sealing: Sealing, spent: Option<[u8; 32]>) -> Result<Answer, Refusal> {
     let entropy = context.worker.app.barrier.entropy();
     let text = token::fresh(entropy);
@@ -133,15 +134,15 @@ pub async fn issue(context: &Context<'_>, sealing: Sealing, spent: Option<[u8; 3
     Ok(Answer::new(200, Form::Envelope(Envelope { wrap_info: Some(Box::new(info)), ..Envelope::default() })))
 }
 
-/// What a caller learns whose token wraps nothing.
+/// The error for a token that wraps nothing.
 pub fn not_valid() -> Refusal {
     Refusal::malformed("wrapping token is not valid or does not exist")
 }
 
-/// Reads a wrapped answer's row.
+/// Decodes the row of a wrapped response.
 ///
 /// # Errors
-/// [`Refusal::Internal`] if the body is none.
+/// The row is corrupt.
 pub fn decode(body: &[u8]) -> Result<Wrapped, Refusal> {
     serde_json::from_slice(body).map_err(|error| Refusal::damaged("wrapped row", error))
 }
@@ -151,11 +152,11 @@ pub fn is_wrapping(context: &Context<'_>) -> bool {
     context.permit.session().is_some_and(|session| session.token.kind == TokenKind::Wrapping)
 }
 
-/// `GET cubbyhole/response` with the wrapping token: the content as a text, for old clients. The PEP has taken the
-/// token's one use and ends it afterwards.
+/// Handles `GET cubbyhole/response` with a wrapping token: returns the wrapped response as a string, for old clients.
+/// The PEP has consumed the token's only use and revokes it afterwards.
 ///
 /// # Errors
-/// There is no content.
+/// There is no wrapped response.
 pub async fn old_way(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.note(|facts| facts.set(EventKind::WrapConsumed, "", "wrapping"));
     let key = context.session()?.key;
@@ -182,6 +183,6 @@ impl std::fmt::Debug for Wrapped {
 
 impl std::fmt::Debug for Sealing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Sealing").field("status", &self.status).finish_non_exhaustive()
+        f.debug_struct("WrapParams").field("status", &self.status).finish_non_exhaustive()
     }
 }

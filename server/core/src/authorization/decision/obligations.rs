@@ -1,4 +1,4 @@
-//! What rules demand of those whom they permit something.
+//! Obligations that permitting rules attach to a decision.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::request::question::Question;
 
-/// An obligation of this server's own.
+/// A Keyward-specific obligation.
 #[derive(Deserialize)]
 struct Own {
     vendor: String,
@@ -16,15 +16,15 @@ struct Own {
     keys: Vec<String>,
 }
 
-/// Whether all of them can be met. One that is not known cannot.
+/// Whether all obligations can be met. An unknown obligation cannot.
 pub(super) fn can_be_met(obligations: &[Obligation], question: &Question<'_>) -> bool {
     obligations.iter().all(|obligation| {
         let own = serde_json::from_str::<Own>(&obligation.properties).ok();
         let Some(own) = own.filter(|own| obligation.kind == "custom" && own.vendor == "keyward") else { return false };
         match own.name.as_str() {
-            // No record is left out.
+            // Audit records are never omitted.
             "audit_full" => true,
-            // Whoever reads sees the value.
+            // These actions disclose the value to the caller.
             "egress_only" => !matches!(question.action, Action::Read | Action::IssueLease | Action::RenewLease),
             "keys" => {
                 let is_one = |key: &Cow<'_, str>| own.keys.iter().any(|known| known == key);

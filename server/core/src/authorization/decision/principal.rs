@@ -1,4 +1,4 @@
-//! Who asks, as rules know it: made of the token, whom it stands for, and the groups of both.
+//! Builds the Cedar principal from a token, its entity, and their policies and groups.
 
 use keyward_cedar::{Principal, PrincipalKind};
 
@@ -8,12 +8,12 @@ use crate::identity::token::Session;
 use crate::runtime::worker::Worker;
 use crate::tables::Tables;
 
-/// Log-in methods of people.
+/// Auth methods for human users.
 const OF_PEOPLE: &[&str] = &["userpass", "ldap", "oidc"];
-/// The name of a program says where it runs: `service:<environment>:<name>`.
+/// Prefix of workload names, which include the environment: `service:<environment>:<name>`.
 const SERVICE: &str = "service:";
 
-/// The principal behind a token. `identity` is what the token has from whom it stands for.
+/// Returns the principal of a token. `identity` is the resolved identity of the token's entity.
 pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: &Tables) -> Principal {
     let token = &session.token;
     let subject = identity.map(|identity| &identity.subject);
@@ -30,7 +30,7 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
             .iter()
             .find(|mount| mount.id == login.mount)
             .is_some_and(|mount| OF_PEOPLE.contains(&&*mount.kind)),
-        // A token that a person made is that person's, too.
+        // A token created by a user belongs to that user, too.
         None => entity.is_some_and(|entity| entity.aliases.iter().any(|alias| is_of_people(&alias.mount_accessor))),
     };
     let own = token.policies.iter();
@@ -52,10 +52,10 @@ pub(crate) fn principal(session: &Session, identity: Option<&Identity>, tables: 
 }
 
 impl Worker {
-    /// The principal behind a token.
+    /// Returns the principal of a token.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn principal(&self, session: &Session) -> Result<Principal, Refusal> {
         Ok(principal(session, self.identity(session)?.as_deref(), &*self.tables()?))
     }

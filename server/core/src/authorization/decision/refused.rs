@@ -1,4 +1,4 @@
-//! The last refusals by policy, as a node remembers them: somebody may ask why.
+//! Recent policy denials, cached on each node so that they can be explained later.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,19 +19,19 @@ use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 
-/// Refusals that a node remembers.
+/// Maximum number of denials cached on a node.
 pub const REFUSALS_MAX: usize = 4096;
-/// Rules that are remembered of each: those that decided, and those that nearly permitted it.
+/// Maximum number of determining rules, and of near misses, stored per denial.
 const RULES_MAX: usize = 4;
-/// Bytes of what is remembered of a rule or a hint.
+/// Maximum length in bytes of a stored rule text or hint.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// See the module.
+/// The most recent policy denials of this node, oldest first.
 #[derive(Default)]
 pub struct Refusals(Mutex<VecDeque<Arc<Refused>>>);
 
 impl Refusals {
-    /// Remembers one, and forgets the oldest if there are too many.
+    /// Adds a denial, evicting the oldest one if the cache is full.
     fn note(&self, refused: Arc<Refused>) {
         let mut all = self.all();
         if all.len() >= REFUSALS_MAX {
@@ -40,12 +40,12 @@ impl Refusals {
         all.push_back(refused);
     }
 
-    /// The one with this id.
+    /// Returns the denial with this decision id.
     pub fn find(&self, id: &str) -> Option<Arc<Refused>> {
         self.all().iter().rev().find(|refused| refused.id == id).cloned()
     }
 
-    /// Forgets all.
+    /// Removes all denials.
     pub fn clear(&self) {
         self.all().clear();
     }
@@ -56,20 +56,20 @@ impl Refusals {
 }
 
 impl Refused {
-    /// Whether it was this session that was refused, or another one of the same entity.
+    /// Whether the denied caller was this session or another session of the same entity.
     pub fn is_of(&self, session: &Session) -> bool {
         self.token == session.key || (self.entity.is_some() && self.entity == session.token.entity)
     }
 
-    /// What its caller may be told beside its id.
+    /// The hint, if the denied caller may see it.
     pub fn hint(&self) -> Option<&str> {
         self.matter.as_ref().filter(|matter| matter.hinted)?.hint.as_deref()
     }
 }
 
 impl Worker {
-    /// Remembers that a session was refused. `question` is `None` for what does not exist; `action`
-    /// is what was to be done with it.
+    /// Caches the denial of a session's request. `question` is `None` if the secret does not exist; `action` is the
+    /// attempted action in that case.
     pub fn note_refused(
         &self,
         session: &Session,
@@ -80,8 +80,8 @@ impl Worker {
         self.remember(session, request, action, question, false)
     }
 
-    /// The same for a secret that the request named by its id. A hint would show that the id exists, so only a caller who may
-    /// read the metadata gets one.
+    /// Like [`Worker::cache_denial`], for a secret that the request named by id. A hint would reveal that the id
+    /// exists, so only a caller who may read the metadata gets one.
     pub fn note_refused_by_id(&self, session: &Session, request: &Request, question: &Question<'_>) -> Arc<Refused> {
         self.remember(session, request, None, Some(question), true)
     }
@@ -95,9 +95,9 @@ impl Worker {
         by_id: bool,
     ) -> Arc<Refused> {
         let matter = question.and_then(|question| {
-            // Without it the refusal stands all the same.
+            // The request is denied even if the explanation fails.
             let found = self.matter(session, request, question, by_id);
-            found.inspect_err(|refusal| tracing::warn!(?refusal, "a refusal cannot be explained")).ok()
+            found.inspect_err(|refusal| tracing::warn!(?refusal, "cannot explain a denial")).ok()
         });
         let refused = Arc::new(Refused {
             id: id(request.id, request.received),
@@ -139,16 +139,16 @@ impl Worker {
         })
     }
 
-    /// Whether ACL policies permit what is asked: then only rules can stand in the way, and to say so tells nothing.
+    /// Whether ACL policies allow the request. If so, only rules can deny it, and saying so reveals nothing.
     fn reaches(&self, session: &Session, question: &Question<'_>) -> Result<bool, Refusal> {
         let (operation, path) = (question.acl.0, &*question.acl.1);
         Ok(self.rights(session)?.acl(&Ask { operation, path, parameters: Some(question), wrap_ttl: None }).allowed)
     }
 
-    /// Whether a session may read the metadata of what a question is about, and so may know why it is refused.
+    /// Whether a session may read the metadata of the question's secret, and so may learn the reason for a denial.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn may_see(&self, session: &Session, question: &Question<'_>) -> Result<bool, Refusal> {
         let path = format!("{}/metadata/{}", question.mount, question.path);
         let operation = if path.ends_with('/') { Operation::List } else { Operation::Read };
@@ -157,7 +157,7 @@ impl Worker {
 }
 
 impl Question<'_> {
-    /// The URI of what it is about, without key and version.
+    /// The URI of the secret, without key and version.
     fn uri(&self, scheme: &str) -> String {
         references::uri(&format!("{scheme}://"), &format!("{}/", self.mount), &self.path)
     }
@@ -172,7 +172,7 @@ fn determining(why: &Why) -> Vec<String> {
         .collect()
 }
 
-/// The beginning of a text, as much as is remembered.
+/// Truncates a text to [`TEXT_BYTES_MAX`] at a character boundary.
 fn cut(text: &str) -> String {
     let end = text.char_indices().map(|(at, c)| at + c.len_utf8()).take_while(|end| *end <= TEXT_BYTES_MAX).last();
     text.get(..end.unwrap_or(0)).unwrap_or_default().to_owned()

@@ -1,4 +1,4 @@
-//! Why a decision comes out as it does, and what would change it.
+//! Explains a decision and what would change it.
 
 use std::sync::Arc;
 
@@ -14,33 +14,33 @@ use crate::request::Request;
 use crate::request::question::Question;
 use crate::runtime::worker::Worker;
 
-/// How closely rules are looked at.
+/// How thoroughly rules are examined for an explanation.
 #[derive(Clone, Copy, Debug)]
 pub enum Look<'a> {
-    /// All that could permit it are. Members of the schema's `Ctx` replace what the question has.
+    /// Examines all rules that could permit the request. The map overrides members of the schema's `Ctx`.
     Close(&'a Map<String, Value>),
-    /// Only a few are: somebody waits who did not ask for an explanation.
+    /// Examines only a few rules, because the waiting caller did not ask for an explanation.
     Quick,
 }
 
 /// An explained decision.
 #[derive(Clone, Debug)]
 pub struct Why {
-    /// What comes out.
+    /// The outcome of the decision.
     pub outcome: Outcome,
-    /// What rules say; `None` where they are not asked.
+    /// The explanation of the rules; `None` if they were not evaluated.
     pub rules: Option<Box<Explanation>>,
-    /// Whether an ACL policy says `deny`.
+    /// Whether an ACL policy has `deny`.
     pub acl_denies: bool,
-    /// The cause of a refusal, if it lies on another path of the secret than the one that was asked.
+    /// The cause of a denial, if it is on a path of the secret other than the requested one.
     pub other_route: Option<String>,
 }
 
 impl Worker {
-    /// Explains what comes of a question of somebody with this token.
+    /// Explains the decision on a question for this session.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn why(
         &self,
         session: &Session,
@@ -55,9 +55,9 @@ impl Worker {
         let by_wildcard =
             rights.policies().decide(&Ask { operation, path, parameters: Some(question), wrap_ttl }).allowed;
         let other_route = (by_wildcard && !acl.allowed).then(|| {
-            format!("a wildcard opens {path} only as far as the secret's `metadata/` and `data/` are open: name the path in a policy")
+            format!("a wildcard allows {path} only as far as the secret's `metadata/` and `data/` are allowed: name the path in a policy")
         });
-        // Where only guards can speak, they do so about what ACL policies permit.
+        // If the only rules are guards, they matter only for requests that ACL policies allow.
         if matches!(look, Look::Quick) && !tables.guarded && !acl.allowed {
             return Ok(Why { outcome: of_acl(&acl), rules: None, acl_denies: acl.denied, other_route });
         }
@@ -70,10 +70,10 @@ impl Worker {
 }
 
 impl Worker {
-    /// What would come of a question of somebody with this token. It is not counted.
+    /// Returns the outcome that a question would have for this session, without updating metrics.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn consider(&self, session: &Session, question: &Question<'_>) -> Result<Outcome, Refusal> {
         let (tables, rights, principal) = (self.tables()?, self.rights(session)?, &self.principal(session)?);
         let (operation, path) = (question.acl.0, &*question.acl.1);
@@ -83,10 +83,11 @@ impl Worker {
         Ok(others.consider(&acl, None, question)?.0)
     }
 
-    /// The rules that permit what is asked, under whatever conditions: the id of each, and whom it is about.
+    /// Returns the rules that permit the action under any conditions: the id of each, and a description of its
+    /// principals.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn permits(&self, question: &Question<'_>) -> Result<Vec<(Arc<str>, String)>, Refusal> {
         let (tables, principal) = (self.tables()?, &Principal::default());
         let others =
@@ -124,7 +125,7 @@ impl Others<'_> {
 }
 
 impl Why {
-    /// What would help, or else what stands in the way, in a few words. `None` for what is allowed.
+    /// A short hint at what is missing or what blocks the request. `None` if it is allowed.
     pub fn hint(&self, question: &Question<'_>) -> Option<String> {
         if self.outcome == Outcome::NotPermitted && self.other_route.is_some() {
             return self.other_route.clone();
@@ -139,12 +140,12 @@ impl Why {
                 format!("needs `{capability}` on {} in an ACL policy", question.acl.1)
             }
             Outcome::Forbidden => "a rule forbids it".to_owned(),
-            Outcome::Unfulfillable => "a rule demands what this server cannot do".to_owned(),
+            Outcome::Unfulfillable => "a rule has an obligation that this server cannot meet".to_owned(),
             Outcome::OtherMount => "the tenant may not use this mount".to_owned(),
         })
     }
 
-    /// The rules that made it so, with what each does.
+    /// The ids of the rules that determined the outcome, each with its effect.
     pub fn determining(&self) -> Vec<(&str, &'static str)> {
         let Some(rules) = &self.rules else { return Vec::new() };
         let effect = match self.outcome {
@@ -152,7 +153,7 @@ impl Why {
             Outcome::Forbidden => "forbid",
             Outcome::NotPermitted | Outcome::OtherMount => return Vec::new(),
         };
-        // One that cannot be evaluated refuses, too.
+        // A rule that fails to evaluate also denies the request.
         let failed = if effect == "forbid" { &rules.decision.errors[..] } else { &[] };
         rules.decision.determining.iter().chain(failed).map(|id| (&**id, effect)).collect()
     }

@@ -21,7 +21,7 @@ use crate::request::{Face, Request};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
 
-/// Decides for one caller, in the circumstances of one request.
+/// Makes authorization decisions for one caller in the context of one request.
 #[derive(Clone, Copy, Debug)]
 pub struct Authorizer<'a> {
     worker: &'a Worker,
@@ -35,7 +35,7 @@ pub struct Authorizer<'a> {
 /// A secret or folder, by the names that policies use. The mount need not exist.
 #[derive(Clone, Copy)]
 struct Resource<'r> {
-    /// Without a slash at its end.
+    /// The mount path, without a trailing slash.
     mount: &'r str,
     versioned: bool,
     path: &'r str,
@@ -44,7 +44,7 @@ struct Resource<'r> {
 /// The result of a decision.
 struct Decided {
     outcome: Outcome,
-    /// Whether a policy or rule refuses it, as opposed to none permitting it.
+    /// Whether a policy or rule denies the operation explicitly, as opposed to none permitting it.
     refused: bool,
     /// The route that decided.
     route: KvRoute,
@@ -93,7 +93,8 @@ impl<'a> Authorizer<'a> {
         Authorization { worker, authorizer: Some(self), mount, path, secret_id, operation, terms, facts }
     }
 
-    /// For a caller that the enforcement point authenticated. `sender` is the proof that came with the request.
+    /// Creates an authorizer for a caller that the enforcement point authenticated. `sender` is the request's sender
+    /// proof.
     pub fn new(
         worker: &'a Worker,
         session: &'a Arc<Session>,
@@ -104,13 +105,13 @@ impl<'a> Authorizer<'a> {
         Self { worker, session, request, sender, purpose: None, facts }
     }
 
-    /// With the purpose that the caller states.
+    /// Sets the purpose that the caller stated.
     #[must_use]
     pub fn with_purpose(self, purpose: Option<&'a str>) -> Self {
         Self { purpose, ..self }
     }
 
-    /// For an operation that has an audit record of its own.
+    /// Sets the audit context, for an operation that has its own audit record.
     #[must_use]
     pub fn with_record(self, facts: &'a RefCell<Facts>) -> Self {
         Self { facts, ..self }
@@ -134,15 +135,16 @@ impl<'a> Authorizer<'a> {
     /// The caller's rights.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn rights(self) -> Result<Rights<'a>, Refusal> {
         Ok(self.worker.rights(self.session)?.for_request(self.request, self.sender))
     }
 
-    /// Decides about the secret that a URI names, and notes secret and decision in the audit record.
+    /// Authorizes an operation on the secret that a URI names, and adds the secret and the decision to the audit
+    /// record.
     ///
     /// # Errors
-    /// It is not allowed; or it is, and the URI names no mount.
+    /// The operation is denied, or the URI names no mount.
     pub fn authorize_uri<O: SecretOperation>(
         self,
         uri: &SecretUri,
@@ -166,10 +168,10 @@ impl<'a> Authorizer<'a> {
         Ok(self.authorization(mount.ok_or(no_mount)?, path, operation, terms))
     }
 
-    /// The same for the secret at `path` of a mount.
+    /// Like [`Authorizer::authorize_uri`], for the secret at `path` of a mount.
     ///
     /// # Errors
-    /// It is not allowed.
+    /// The operation is denied.
     pub fn authorize<O: SecretOperation>(
         self,
         mount: &Arc<Mount>,
@@ -182,10 +184,10 @@ impl<'a> Authorizer<'a> {
         Ok(self.authorization(mount, path.to_owned(), operation, terms))
     }
 
-    /// Decides whether a listing, search or event may include a secret or folder. Leaves the audit record as it is.
+    /// Decides whether a listing, search or event may include a secret or folder. Does not change the audit record.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn try_authorize<O: SecretOperation>(
         self,
         mount: &Arc<Mount>,
@@ -196,10 +198,11 @@ impl<'a> Authorizer<'a> {
         Ok((outcome == Outcome::Allowed).then(|| self.authorization(mount, path.to_owned(), operation, terms)))
     }
 
-    /// Whether a `deny`, a parameter rule or a forbidding rule refuses the operation. False also if nothing permits it.
+    /// Whether a `deny`, a parameter rule or a forbidding rule denies the operation. False if it is merely not
+    /// permitted.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn is_refused(self, mount: &Mount, path: &str, operation: &impl SecretOperation) -> Result<bool, Refusal> {
         Ok(self.decide(Resource::of(mount, path), operation, None)?.refused)
     }
@@ -219,7 +222,7 @@ impl<'a> Authorizer<'a> {
         self.conclude(resource, operation, decided)
     }
 
-    /// Notes a refusal for the audit record and for its explanation.
+    /// Returns the terms of an allowed operation, or saves the denial for the audit record and its explanation.
     fn conclude(
         self,
         resource: Resource<'_>,
@@ -255,7 +258,8 @@ impl<'a> Authorizer<'a> {
         self.facts.borrow_mut().refused_question = Some(Arc::new(question));
     }
 
-    /// The one decision behind all methods. With `by_rule`, the rules were asked the same question before.
+    /// The decision that all methods share. `by_rule` is the earlier result if the rules already evaluated the same
+    /// question.
     fn decide<O: SecretOperation>(
         self,
         resource: Resource<'_>,
@@ -322,7 +326,7 @@ impl<'a> Authorizer<'a> {
         Ok(Decided { outcome, refused, route: veto.unwrap_or(route), rules, terms })
     }
 
-    /// The verdict of the ACL policies on all requests that the operation equals on one route.
+    /// The combined ACL verdict on all KV requests that are equivalent to the operation on one route.
     fn acl<'r, O: SecretOperation>(
         self,
         rights: &'r Rights<'_>,
@@ -345,8 +349,8 @@ impl<'a> Authorizer<'a> {
             .fold(verdict(0), |so_far, index| if so_far.allowed { verdict(index) } else { so_far })
     }
 
-    /// The [implied route](SecretOperation::implied_route), if an ACL policy refuses it. As on that route, a permitting rule
-    /// overrides parameter rules, but no `deny`.
+    /// Returns the [implied route](SecretOperation::implied_route) if an ACL policy denies it. As on that route itself,
+    /// a permitting rule overrides parameter rules but not `deny`.
     fn veto<O: SecretOperation>(
         self,
         rights: &Rights<'_>,
@@ -369,7 +373,7 @@ impl<'a> Authorizer<'a> {
         operation: &impl SecretOperation,
     ) -> Result<(), Refusal> {
         let resource = Resource::of(mount, path);
-        // The rules are asked again only if their answer matters.
+        // The rules are evaluated again only if their result matters.
         if self.veto(&self.rights()?, resource, operation, false).is_none() {
             return Ok(());
         }
@@ -378,11 +382,11 @@ impl<'a> Authorizer<'a> {
 }
 
 impl<'a, O: SecretOperation> Authorization<'a, O> {
-    /// Authorizes another operation on the same secret, with the same audit record: another version, or a payload that was not
-    /// known before. Rules are asked again only if the difference is visible to them.
+    /// Authorizes another operation on the same secret, with the same audit record: another version, or a payload that
+    /// was not known before. Rules are evaluated again only if the difference is visible to them.
     ///
     /// # Errors
-    /// It is not allowed.
+    /// The operation is denied.
     pub fn reauthorize<P: SecretOperation>(&self, operation: P) -> Result<Authorization<'a, P>, Refusal> {
         let mut terms = Terms::default();
         if let Some(authorizer) = self.authorizer {
@@ -398,7 +402,7 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
         Ok(Authorization { worker, authorizer, mount, path, secret_id, operation, terms, facts })
     }
 
-    /// Whether the caller may also do another operation on the same secret. Leaves the audit record as it is.
+    /// Whether the caller may also perform another operation on the same secret. Does not change the audit record.
     pub fn may(&self, operation: &impl SecretOperation) -> bool {
         self.authorizer.is_none_or(|authorizer| {
             authorizer.decide(self.resource(), operation, None).is_ok_and(|decided| decided.outcome == Outcome::Allowed)
@@ -408,7 +412,7 @@ impl<'a, O: SecretOperation> Authorization<'a, O> {
     /// Checks a side effect that needs no right of its own, such as the labels of a new secret.
     ///
     /// # Errors
-    /// [`Refusal::Denied`]: see [`Authorizer::is_refused`].
+    /// [`Refusal::Denied`]: see [`Authorizer::is_explicitly_denied`].
     pub fn check_not_refused(&self, operation: &impl SecretOperation) -> Result<(), Refusal> {
         let Some(authorizer) = self.authorizer else { return Ok(()) };
         let decided = authorizer.decide(self.resource(), operation, None)?;
@@ -439,8 +443,8 @@ impl Authorization<'_, Change> {
 }
 
 impl Authorization<'_, Read> {
-    /// Checks the version that an alias led to against the parameter rules on `version`. Policies for Vault limit a token to the
-    /// current version with those, and know no `alias`.
+    /// Checks the version that an alias resolved to against the parameter rules on `version`. Policies written for
+    /// Vault use those to limit a token to the current version, and do not mention `alias`.
     ///
     /// # Errors
     /// [`Refusal::Denied`]

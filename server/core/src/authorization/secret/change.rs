@@ -1,4 +1,4 @@
-//! Changes of a secret, with their payloads.
+//! Changes to a secret, with their payloads.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{KvRoute, SecretOperation};
 use crate::error::Refusal;
 
-/// A change of one secret. Values are JSON objects in their stored form ([`keyward_kv::to_stored`]).
+/// A change to one secret. Values are JSON objects in their stored form ([`keyward_kv::to_stored`]).
 pub enum Change {
     /// Creates a secret without versions.
     Create {
@@ -79,27 +79,27 @@ pub enum Lifecycle {
         name: String,
         /// The version.
         version: u64,
-        /// Where it must point now.
+        /// The expected current target of the alias.
         expected: Expected,
-        /// Makes it a promotion, and says what the former current version becomes.
+        /// If set, the change is a promotion, and this is the new status of the former current version.
         demote: Option<Demote>,
     },
     /// Removes an alias.
     RemoveAlias {
         /// The alias.
         name: String,
-        /// Where it must point now.
+        /// The expected current target of the alias.
         expected: Expected,
     },
-    /// Stops returning a version.
+    /// Disables a version, so that reads no longer return it.
     Disable(u64, Disable),
-    /// Returns it again.
+    /// Enables a disabled version.
     Enable(u64),
     /// Erases a retired version after its retention period.
     Destroy(u64),
     /// Soft-deletes a version that is not in use, or the whole secret.
     Delete(Scope),
-    /// Takes that back.
+    /// Reverts a soft delete.
     Undelete(Scope),
     /// Sets the owning team.
     SetOwner(String),
@@ -107,19 +107,19 @@ pub enum Lifecycle {
     Classify {
         /// From 0 to 4.
         classification: u8,
-        /// `None` leaves it as it is.
+        /// `None` leaves the flag unchanged.
         egress_only: Option<bool>,
     },
 }
 
-/// Versions on their way into a secret.
+/// Versions to be added to a secret.
 pub struct Versions {
-    /// Their numbers at the source and their values, in ascending order. Empty while they are not known: such an
-    /// authorization writes nothing, and serves to [reauthorize](super::Authorization::reauthorize).
+    /// Their source version numbers and values, in ascending order. Empty while they are unknown: such an authorization
+    /// writes nothing and is only used to [reauthorize](super::Authorization::reauthorize).
     pub values: Vec<(u64, SecretBytes)>,
-    /// The number of the one that becomes current. Later ones stay pending.
+    /// The number of the version that becomes current. Later versions stay pending.
     pub current: u64,
-    /// Whether a secret without versions takes over the numbers.
+    /// Whether a secret without versions adopts the source version numbers.
     pub keep_numbers: bool,
     /// Custom metadata that replace those of the secret.
     pub labels: Option<BTreeMap<String, String>>,
@@ -303,7 +303,7 @@ impl Lifecycle {
     }
 }
 
-/// Without the payload.
+/// Omits the payload.
 impl fmt::Debug for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Change").field("action", &self.action()).finish_non_exhaustive()

@@ -1,5 +1,5 @@
-//! Operations on secrets, and the request on Vault's KV routes that each of them equals. Policies decide about that request,
-//! whichever API the operation came by.
+//! Operations on secrets, and the equivalent request on Vault's KV routes for each. Policies are checked against that
+//! request, whichever API the client used.
 
 use keyward_cedar::Action;
 use keyward_model::secret_uri;
@@ -12,7 +12,7 @@ use crate::error::Refusal;
 /// A verb on a family of KV version 2 paths, such as `update` on `<mount>/data/<path>`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KvRoute {
-    /// The capability that it needs.
+    /// The required capability.
     pub verb: Operation,
     /// `data`, `metadata`, `delete` … KV version 1 has none in its paths.
     pub family: &'static str,
@@ -24,21 +24,21 @@ impl KvRoute {
     }
 }
 
-/// An operation that policies and rules can decide about.
+/// An operation that policies and rules can authorize.
 pub trait SecretOperation {
     /// The action, as rules and audit records name it.
     fn action(&self) -> Action;
 
-    /// The routes that do the same, the usual one first. The right to one of them suffices.
+    /// The equivalent routes, the usual one first. A right to any of them suffices.
     fn routes(&self) -> &'static [KvRoute];
 
-    /// A route that does a part of the operation. The caller needs no right to it, but a `deny` or a parameter rule there refuses
-    /// the operation.
+    /// A route that performs part of the operation. The caller needs no right to it, but a `deny` or a parameter rule
+    /// there denies the operation.
     fn implied_route(&self) -> Option<KvRoute> {
         None
     }
 
-    /// The number of KV requests that it equals. Each must be allowed.
+    /// The number of equivalent KV requests. Each must be allowed.
     fn request_count(&self) -> usize {
         1
     }
@@ -48,8 +48,8 @@ pub trait SecretOperation {
         Vec::new()
     }
 
-    /// False if its parameters depend on the secret, like the numbers of "all versions". The store then has them checked when it
-    /// knows them.
+    /// False if the parameters depend on the secret, like the numbers of "all versions". The store then has them
+    /// checked once they are known.
     fn has_all_parameters(&self) -> bool {
         true
     }
@@ -64,7 +64,7 @@ pub trait SecretOperation {
         None
     }
 
-    /// The one key of the value that it is about.
+    /// The single key of the value that the operation applies to, if any.
     fn key(&self) -> Option<&str> {
         None
     }
@@ -99,14 +99,15 @@ impl<O: SecretOperation> Parameters for KvRequest<'_, O> {
 pub enum VersionSelector {
     /// The version that an unversioned read returns.
     Current,
-    /// By its number.
+    /// A version number.
     Number(u64),
-    /// By an alias.
+    /// An alias.
     Alias(String),
 }
 
 impl VersionSelector {
-    /// Reads `?version=` and `?alias=`. The decision and the read both use this, so they cannot mean different versions.
+    /// Parses `?version=` and `?alias=`. The decision and the read both use this, so they cannot select different
+    /// versions.
     ///
     /// # Errors
     /// Both are given, or one has the wrong type.
@@ -120,7 +121,7 @@ impl VersionSelector {
         }
     }
 
-    /// As rules see it; `None` for the current version.
+    /// The selector as rules see it; `None` for the current version.
     pub fn for_rules(&self) -> Option<secret_uri::Selector> {
         match self {
             Self::Current => None,
@@ -131,7 +132,7 @@ impl VersionSelector {
     }
 }
 
-/// The reason for opening a value. It decides which attributes of the secret forbid that.
+/// The reason for decrypting a value. It determines which attributes of the secret forbid the read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reason {
     /// The caller receives the value, or its keys.
@@ -140,23 +141,23 @@ pub enum Reason {
     Copy,
     /// The value goes to an external store, which keeps no attributes.
     Export,
-    /// The server uses the value in an outgoing call. The only reason that opens an `egressOnly` secret.
+    /// The server uses the value in an outgoing call. The only reason allowed for an `egressOnly` secret.
     Egress,
 }
 
-/// Opens the value of one version.
+/// Reads the value of one version.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Read {
     /// The version.
     pub version: VersionSelector,
     /// One key of the value; `None` for all.
     pub key: Option<String>,
-    /// Why it is opened.
+    /// The reason for the read.
     pub reason: Reason,
 }
 
 impl Read {
-    /// All keys of a version.
+    /// Creates a read of all keys of a version.
     pub const fn new(version: VersionSelector, reason: Reason) -> Self {
         Self { version, key: None, reason }
     }
@@ -223,7 +224,7 @@ impl SecretOperation for List {
         }
     }
 
-    /// The largest page that the policy allows, also where it requires a `limit`.
+    /// Requests the largest page that the policy allows, which also satisfies a required `limit`.
     fn parameters(&self, _: KvRoute, _: usize) -> Vec<(&'static str, Value)> {
         vec![("limit", json!("max"))]
     }

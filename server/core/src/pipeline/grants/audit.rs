@@ -1,4 +1,4 @@
-//! The members of audit records about grants.
+//! Audit record fields for grants.
 
 use keyward_model::event::EventKind;
 use keyward_policy::grant::Grant;
@@ -7,7 +7,7 @@ use keyward_state::keys::Keys;
 use crate::audit::record::Facts;
 use crate::audit::references;
 
-/// Names a grant, its secret and its purpose in a record, which keeps its own action.
+/// Adds a grant, its secret and its purpose to an audit record, without changing the record's action.
 pub fn name_grant(facts: &mut Facts, keys: &Keys, grant: &Grant) {
     let action = facts.action;
     facts.tell_secret(references::of_uri(keys, &grant.uri));

@@ -1,5 +1,5 @@
-//! The cached decision of a grant without a number of uses. It is reused only while nothing that policies and rules can read
-//! has changed.
+//! The cached decision for a grant with unlimited uses. It is reused only while no input of policies and rules has
+//! changed.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -19,7 +19,7 @@ use crate::runtime::worker::Worker;
 /// A decision that permitted a use.
 #[derive(Debug)]
 pub struct CachedDecision {
-    /// When it was made.
+    /// The time of the decision.
     pub at: Timestamp,
     key: CacheKey,
     /// A rule for this read has a condition on the time, so every use needs a decision of its own.
@@ -29,10 +29,10 @@ pub struct CachedDecision {
 /// The inputs of a decision, other than the time and the fields of the grant.
 #[derive(Debug)]
 pub(super) struct CacheKey {
-    /// Generations of the tables that decide.
+    /// Generations of the tables that the decision depends on.
     pub(super) inputs: Inputs,
-    /// The token's compiled ACL policies. Each token has its own, and they are compiled anew when a policy or a path in one
-    /// expires, which changes no table.
+    /// The token's compiled ACL policies. Each token has its own, and they are recompiled when a policy or a path in
+    /// one expires, which changes no table.
     acl: Option<Weak<Compiled>>,
     /// `None` where there are no rules.
     rule_inputs: Option<RuleInputs>,
@@ -48,10 +48,11 @@ struct RuleInputs {
 }
 
 impl CacheKey {
-    /// The key for one use of `grant`. Take it before the decision, so that a change in between makes it stale.
+    /// Builds the key for one use of `grant`. Call it before the decision, so that a change in between makes the key
+    /// stale.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub(super) fn of(
         worker: &Worker,
         request: &Request,
@@ -72,7 +73,7 @@ impl CacheKey {
         Ok(Self { inputs, acl, rule_inputs })
     }
 
-    /// Whether both are for the same token under the same policies and rules.
+    /// Whether both keys are for the same token under the same policies and rules.
     fn has_same_policies(&self, other: &Self) -> bool {
         let acls = self.acl.as_ref().zip(other.acl.as_ref());
         self.inputs == other.inputs && acls.is_some_and(|(one, other)| one.ptr_eq(other))
@@ -80,10 +81,11 @@ impl CacheKey {
 }
 
 impl CachedDecision {
-    /// The permit for a use with `key`, decided `at` this time. `previous` is the decision that it replaces.
+    /// Caches the decision, made `at` this time, that permitted a use with `key`. `previous` is the decision that it
+    /// replaces.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub(super) fn new(
         worker: &Worker,
         session: &Session,
@@ -99,7 +101,7 @@ impl CachedDecision {
         Ok(Self { at, key, depends_on_time })
     }
 
-    /// Whether it also permits a use with `key` at `now`.
+    /// Whether the decision also permits a use with `key` at `now`.
     pub(super) fn covers(&self, key: &CacheKey, now: Timestamp, revalidate: Revalidate) -> bool {
         let is_due = match revalidate {
             Revalidate::OnChange => false,
@@ -110,7 +112,7 @@ impl CachedDecision {
     }
 }
 
-/// The attributes of the grant's secret; `None` if its mount keeps none.
+/// The attributes of the grant's secret; `None` if its mount stores none.
 fn attributes(worker: &Worker, grant: &Grant) -> Result<Option<Attributes>, Refusal> {
     let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
     let tables = worker.tables()?;
@@ -125,7 +127,7 @@ fn depends_on_time(worker: &Worker, session: &Session, uri: &SecretUri, now: Tim
     let Some(others) = rights.others() else { return Ok(false) };
     let Some(rules) = &others.rules.set else { return Ok(true) };
     let place = Place { scheme: &uri.scheme(), mount: uri.mount(), path: uri.path() };
-    // Attributes and circumstances play no part in which rules are in scope.
+    // Attributes and context do not affect which rules are in scope.
     Ok(rules.depends_on_time(&Ask {
         principal: others.principal,
         action: Action::Read,

@@ -1,27 +1,27 @@
-//! How often what happened to grants, on this node.
+//! Per-node counters of grant events.
 
 use keyward_node::metrics::Count;
 use keyward_policy::grant::Standing;
 
-/// See the module.
+/// Counters of grant events on this node.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Made.
+    /// Grants issued.
     pub issued: Count,
-    /// Covered a request.
+    /// Presented grants that authorized the request.
     pub hit: Count,
-    /// Presented, and covered nothing: unknown, somebody else's, or for something else.
+    /// Presented grants that were unknown, belonged to another holder, or did not match the request.
     pub miss: Count,
-    /// Presented after their last use.
+    /// Grants presented after their last use.
     pub exhausted: Count,
-    /// Presented after their end.
+    /// Grants presented after they expired.
     pub expired: Count,
-    /// Presented after they were revoked, or revoked by a new decision.
+    /// Grants presented after revocation, or revoked by a new decision.
     pub revoked: Count,
 }
 
 impl Counts {
-    /// Somebody presented a grant that has ended.
+    /// Counts the presentation of a grant that is no longer active.
     pub fn note_ended(&self, standing: Standing) {
         match standing {
             Standing::Active | Standing::Exhausted => self.exhausted.note(),
@@ -30,7 +30,7 @@ impl Counts {
         }
     }
 
-    /// Each with its name.
+    /// Returns each counter with its name.
     pub fn all(&self) -> [(&'static str, u64); 6] {
         [
             ("issued", self.issued.get()),

@@ -1,4 +1,4 @@
-//! Ends grants: one, or all that a selector means. And removes the rows of those that ended.
+//! Revokes grants, individually or by selector, and removes the rows of expired grants.
 
 use std::cell::RefCell;
 
@@ -13,26 +13,26 @@ use crate::error::Refusal;
 use crate::pipeline::context::Context;
 use crate::runtime::worker::Worker;
 
-/// Rows that one command removes or changes at most.
+/// Maximum number of rows that one command removes or changes.
 pub const ROWS_MAX: usize = 256;
 
-/// Which grants are meant. What is said must hold, and at least one thing is.
+/// Selects grants. Every field that is set must match, and at least one is set.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Selector {
-    /// Those of this holder.
+    /// The holder.
     pub holder: Option<Holder>,
-    /// Those whose URI begins so.
+    /// A prefix of the URI.
     pub prefix: Option<String>,
-    /// Those that are bound to this key.
+    /// The thumbprint of the key that the grant is bound to.
     pub jkt: Option<String>,
-    /// Those of this run of a workflow.
+    /// The workflow run.
     pub workflow_run: Option<String>,
-    /// Those that older rules decided.
+    /// Matches grants decided by a rule set older than this version.
     pub policy_version_before: Option<u64>,
 }
 
 impl Selector {
-    /// Whether a grant is meant.
+    /// Whether a grant matches.
     pub fn means(&self, grant: &Grant) -> bool {
         let is = |wanted: &Option<String>, has: &Option<String>| wanted.is_none() || wanted == has;
         self.holder.is_none_or(|holder| holder == grant.holder)
@@ -43,11 +43,11 @@ impl Selector {
     }
 }
 
-/// Revokes the grants that a selector means, in commands of bounded size, and returns their number. It reads all grants of the
-/// selector's holder, or all grants if it names none.
+/// Revokes the grants that match a selector, in commands of bounded size, and returns their number. Scans all grants of
+/// the selector's holder, or all grants if it names none.
 ///
 /// # Errors
-/// Those of [`Context::write_piece`]. What was revoked by then stays revoked.
+/// The errors of [`Context::write_step`]. Grants revoked before the error stay revoked.
 pub async fn revoke(context: &Context<'_>, selector: &Selector) -> Result<u64, Refusal> {
     let (mut after, mut revoked) = (None, 0);
     loop {
@@ -65,10 +65,11 @@ pub async fn revoke(context: &Context<'_>, selector: &Selector) -> Result<u64, R
     }
 }
 
-/// Revokes the grants with these row keys in one command, with a record for each, and returns how many had not ended yet.
+/// Revokes the grants with these row keys in one command, with an audit record for each, and returns how many were
+/// still active.
 ///
 /// # Errors
-/// Those of [`Context::write_piece`].
+/// The errors of [`Context::write_step`].
 pub async fn revoke_rows(context: &Context<'_>, row_keys: &[[u8; 32]]) -> Result<u64, Refusal> {
     let (keys, request) = (context.keys()?, context.facts().borrow().clone());
     context
@@ -92,10 +93,11 @@ pub async fn revoke_rows(context: &Context<'_>, row_keys: &[[u8; 32]]) -> Result
         .await
 }
 
-/// Removes the rows of grants that ended long enough ago, in one command, and says how many: 0 when nothing is due, or while sealed.
+/// Removes, in one command, the rows of grants that expired long enough ago. Returns their number: 0 if none is due or
+/// the server is sealed.
 ///
 /// # Errors
-/// No audit record can be written, a row cannot be read, or nothing can be written.
+/// The audit record cannot be written, a row cannot be read, or the write fails.
 pub async fn reap(worker: &Worker) -> Result<usize, Refusal> {
     let barrier = &worker.app.barrier;
     if barrier.is_sealed() {

@@ -1,4 +1,4 @@
-//! The handle of a grant: `kgr1_`, 32 random octets, and a checksum that tells a slip of the pen from a handle.
+//! The handle of a grant: `kgr1_`, 32 random bytes, and a checksum that detects typing errors.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,15 +7,15 @@ use keyward_model::{Entropy, Secret, Timestamp};
 use sha2::{Digest as _, Sha256};
 
 const PREFIX: &str = "kgr1_";
-/// Characters of 32 octets in base 64.
+/// Length of 32 bytes in base64.
 const RANDOM_CHARS: usize = 43;
 const CHECK_CHARS: usize = 6;
 
-/// What its holder presents. Only its hash is kept.
+/// The secret that the holder of a grant presents. Only its hash is stored.
 pub struct Handle(Secret<String>);
 
 impl Handle {
-    /// A new one.
+    /// Generates a random handle.
     pub fn fresh(entropy: &dyn Entropy) -> Self {
         let mut octets = [0; 32];
         entropy.fill(&mut octets);
@@ -28,7 +28,7 @@ impl Handle {
         Self(Secret::new(text))
     }
 
-    /// Reads what a request presents; `None` if it is no handle.
+    /// Parses a presented handle; `None` if it is malformed.
     pub fn read(text: &str) -> Option<Self> {
         let (body, given) = text.rsplit_once('_')?;
         let random = body.strip_prefix(PREFIX)?;
@@ -36,7 +36,7 @@ impl Handle {
         fits.then(|| Self(Secret::new(text.to_owned())))
     }
 
-    /// The text, for its holder alone.
+    /// The secret text, to be given only to the holder.
     pub fn expose(&self) -> &str {
         self.0.expose()
     }
@@ -47,14 +47,15 @@ impl Handle {
     }
 }
 
-/// The id of the grant with this row key: its random part is the beginning of the key, so that the row is found by the id.
+/// Returns the id of the grant with this row key. The id's random part is the start of the key, so the row can be found
+/// by id.
 pub fn id_of(key: &[u8; 32], at: Timestamp) -> Ulid {
     let mut random = [0; 10];
     random.copy_from_slice(&key[..10]);
     Ulid::from_parts(at, random)
 }
 
-/// What the key of a grant's row begins with, by its id.
+/// Returns the row key prefix of the grant with this id.
 pub fn prefix_of(id: Ulid) -> [u8; 10] {
     let mut prefix = [0; 10];
     prefix.copy_from_slice(&id.0.to_be_bytes()[6..]);
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handle_is_read_as_it_was_made_and_no_other_way() {
+    fn handle_round_trips_and_rejects_changed_characters() {
         let handle = Handle::fresh(&SeededEntropy::new(1));
         let text = handle.expose();
         assert!(text.len() == 55 && text.starts_with("kgr1_"), "{text}");

@@ -1,22 +1,23 @@
-//! What a decision was made by: when any of it changes, grants are decided anew.
+//! The tables that a decision depends on. When any of them changes, grants are re-evaluated.
 
 use keyward_model::Table;
 use keyward_state::{Draft, Generations};
 
-/// Everything that is replicated and decides: ACL policies, entities and groups, rules, mounts, settings of the tenant.
+/// All replicated inputs of a decision: ACL policies, entities and groups, rules, mounts, and tenant settings.
 const TABLES: [Table; 5] = [Table::Policies, Table::Subjects, Table::PolicySets, Table::Mounts, Table::Tenants];
 
-/// The generations of all that decides, as this process counts them.
+/// The generations of those tables, as counted by this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Inputs([u64; TABLES.len()]);
 
 impl Inputs {
-    /// As they are now. To be taken before the decision.
+    /// Captures the current generations. Call it before the decision.
     pub fn now(generations: &Generations) -> Self {
         Self(TABLES.map(|table| generations.of(table)))
     }
 
-    /// Whether nothing has changed since, also by a command under way: what the draft decides is decided by the same.
+    /// Whether none of the tables has changed since, including by commands in flight, so that the decision still holds
+    /// for `draft`.
     pub fn stand(&self, draft: &Draft<'_>) -> bool {
         TABLES.iter().zip(self.0).all(|(table, generation)| draft.stands(*table, generation))
     }

@@ -1,4 +1,4 @@
-//! Makes grants: the decision, its bounds, and the command that writes them.
+//! Issues grants: the decision, its limits, and the command that writes them.
 
 use std::borrow::Cow;
 
@@ -22,39 +22,39 @@ use crate::pipeline::context::Context;
 use crate::pipeline::grants::GrantState;
 use crate::request::question::Question;
 
-/// What somebody wants a grant for.
+/// The parameters of a requested grant.
 #[derive(Debug)]
 pub struct Wanted {
     /// The secret, its key and version.
     pub uri: SecretUri,
-    /// What is to be done with it.
+    /// The action on the secret.
     pub action: Action,
-    /// What for.
+    /// The stated purpose.
     pub purpose: Option<String>,
-    /// Seconds that it shall hold at most.
+    /// The maximum TTL in seconds.
     pub ttl_s: Option<u32>,
-    /// How often it shall be used at most.
+    /// The maximum number of uses.
     pub uses: Uses,
-    /// The run of a workflow that it is for.
+    /// The workflow run that the grant is for.
     pub workflow_run: Option<String>,
     /// The step of that workflow.
     pub workflow_node: Option<String>,
-    /// The request that makes it with others.
+    /// The id of the batch, if the request issues several grants.
     pub batch: Option<String>,
 }
 
-/// How often a grant shall be used.
+/// The requested number of uses of a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Uses {
-    /// The configuration says.
+    /// Not specified: the rule's limit or the configured default applies.
     Unsaid,
-    /// Any number of times.
+    /// Unlimited.
     Any,
-    /// So often at most.
+    /// At most this many.
     Count(u32),
 }
 
-/// A grant that was decided, and is written next.
+/// A grant that is approved but not yet written.
 #[derive(Debug)]
 pub struct Judged {
     grant: Grant,
@@ -67,7 +67,7 @@ pub struct Judged {
 /// A grant that was written.
 #[derive(Debug)]
 pub struct Issued {
-    /// For its holder alone.
+    /// The handle, to be given only to the holder.
     pub handle: Handle,
     /// The grant.
     pub grant: Grant,
@@ -75,11 +75,11 @@ pub struct Issued {
     pub ruling: Ruling,
 }
 
-/// Decides whether the caller gets what it wants, and within which bounds. The secret, the purpose and the decision go into
-/// `facts`, the audit record of this one grant or of its refusal.
+/// Decides whether the caller gets the requested grant, and with which limits. The secret, the purpose and the decision
+/// are added to `record`, the audit record of this grant or of its denial.
 ///
 /// # Errors
-/// [`Refusal::Denied`]; the mount is none of the caller's.
+/// [`Refusal::Denied`], or the caller's tenant may not use the mount.
 pub fn judge(context: &Context<'_>, wanted: Wanted, facts: &mut Facts) -> Result<Judged, Refusal> {
     let (session, enforcement) = (context.session()?, &context.worker.app.config.enforcement);
     facts.tell_secret(references::of_uri(&*context.keys()?, &wanted.uri.to_string()));
@@ -126,7 +126,7 @@ pub fn judge(context: &Context<'_>, wanted: Wanted, facts: &mut Facts) -> Result
     Ok(Judged { grant, ttl_s, ruling, facts: facts.clone() })
 }
 
-/// Asks what a plain read asks. The first refusal of a request is remembered for `authz explain`.
+/// Makes the same decision as for a plain read. The first denial of a request is cached for `authz explain`.
 fn decide(context: &Context<'_>, wanted: &Wanted) -> Result<Ruling, Refusal> {
     let (worker, session, request) = (context.worker, context.session()?, context.request);
     let mut question = Question {
@@ -136,7 +136,8 @@ fn decide(context: &Context<'_>, wanted: &Wanted) -> Result<Ruling, Refusal> {
     };
     let mut ruling = worker.rule(session, request, &question)?;
     if ruling.outcome == Outcome::OtherMount {
-        // Whether the scheme fits shows whether the mount exists, so only a caller with rights on the path is told.
+        // A scheme mismatch reveals whether the mount exists, so it is reported only to a caller with rights on the
+        // path.
         let on_path = Question { scheme: None, ..question.clone() };
         let ruling_on_path = worker.rule(session, request, &on_path)?;
         if !ruling_on_path.is_allowed() {
@@ -150,11 +151,11 @@ fn decide(context: &Context<'_>, wanted: &Wanted) -> Result<Ruling, Refusal> {
     Ok(ruling)
 }
 
-/// Writes grants that were decided, all in one command. `jti` is an id of the caller's that no other grant of theirs may have had.
-/// `renews` is the row key of a grant that the same command revokes.
+/// Writes approved grants in one command. `jti` is a caller-chosen id that none of the caller's other grants may have
+/// used. `renews` is the row key of a grant that the same command revokes.
 ///
 /// # Errors
-/// [`Problem::JTI_REPLAYED`], [`Problem::GRANT_NOT_RENEWABLE`], and those of [`Context::write`].
+/// [`Problem::JTI_REPLAYED`], [`Problem::GRANT_NOT_RENEWABLE`], and the errors of [`Context::write`].
 pub async fn write(
     context: &Context<'_>,
     judged: Vec<Judged>,
@@ -172,7 +173,7 @@ pub async fn write(
             for (judged, handle) in judged.iter().zip(&handles) {
                 let key = handle.key();
                 let (issued, mut expires) = (draft.now(), draft.now().plus_seconds(i64::from(judged.ttl_s)));
-                // It does not outlive the token that it was made with.
+                // A grant does not outlive the token that requested it.
                 expires = ends.map_or(expires, |end| end.min(expires));
                 let grant = Grant { id: handle::id_of(&key, issued), issued, expires, ..judged.grant.clone() };
                 rows::put(draft, &key, &grant)?;
@@ -182,7 +183,7 @@ pub async fn write(
                 once(draft, jti, first)?;
             }
             let revoked = renews.map(|key| revoke_renewed(draft, key)).transpose()?.flatten();
-            // Last, so that the record of a refusal names no grant that was never issued.
+            // Done last, so that the record of a failure never names a grant that was not issued.
             for (at, (judged, grant)) in judged.iter().zip(&written).enumerate() {
                 let mut facts = judged.facts.clone();
                 facts.tell_grant(grant);
@@ -220,7 +221,7 @@ fn revoke_renewed(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>
     Ok(Some(grant))
 }
 
-/// An id of the caller's makes one grant, or one batch, as long as that is known.
+/// Consumes a `jti`. It can issue only one grant or batch for as long as that grant is retained.
 fn once(draft: &mut Draft<'_>, jti: &str, grant: &Grant) -> Result<(), Refusal> {
     let key = rows::key_of_jti(&grant.holder, jti, |text| draft.keyring().token_hash(text));
     let now = draft.now();
@@ -230,7 +231,7 @@ fn once(draft: &mut Draft<'_>, jti: &str, grant: &Grant) -> Result<(), Refusal> 
     rows::remember_jti(draft, &key, grant)
 }
 
-/// The bounds that rules put on a grant.
+/// The limits that rules put on a grant.
 pub(super) fn bounds(terms: &Terms) -> Bounds {
     Bounds {
         ttl_s: terms.ttl_s.unwrap_or(GRANT_TTL_S_MAX),

@@ -1,4 +1,5 @@
-//! A request that presents a grant: whether it covers what is asked, and what has to be written before the request goes on.
+//! Checks whether a presented grant covers the request, and determines what must be written before the request
+//! proceeds.
 
 use std::sync::Arc;
 
@@ -22,38 +23,39 @@ use crate::request::{GRANT_HEADER, Request};
 use crate::runtime::idempotency::Mark;
 use crate::runtime::worker::Worker;
 
-/// The run of a workflow that a request belongs to.
+/// Header that names the request's workflow run.
 const WORKFLOW_RUN: &str = "keyward-workflow-run";
-/// The step of that workflow.
+/// Header that names the step of that workflow.
 const WORKFLOW_NODE: &str = "keyward-workflow-node";
 
-/// A grant that covers the request that presents it.
+/// A grant presented by its holder.
 #[derive(Clone, Debug)]
 pub struct Presented {
-    /// As its row had it.
+    /// The grant as stored in its row.
     pub opened: Arc<OpenedGrant>,
-    /// What is to be written first.
+    /// The write required before the request proceeds.
     pub owed: Owed,
 }
 
-/// What is written before a request goes on that presents a grant.
+/// The write required before a request that presents a grant can proceed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Owed {
-    /// Nothing.
+    /// No write is needed.
     Nothing,
-    /// That it is used, and what a new decision narrowed, if by then nothing has changed that decided.
+    /// Record a use, and any limits that a new decision narrowed, provided that the decision's inputs are unchanged.
     Use(Inputs, Option<Bounds>),
-    /// That somebody without its key presented it.
+    /// Record that the grant was presented without its bound key.
     Drift,
-    /// That it ended, because a new decision refuses what it allows.
+    /// Revoke the grant, because a new decision denies its action.
     Revocation,
 }
 
 impl Worker {
-    /// The grant that a request presents.
+    /// Looks up and checks the grant that a request presents.
     ///
     /// # Errors
-    /// It is none, belongs to somebody else, has ended, or covers something else. Only its holder with its key learns which.
+    /// The grant is unknown, belongs to another holder, is no longer active, or does not cover the request. Only its
+    /// holder, with the bound key, learns the details.
     pub fn present(
         &self,
         request: &Request,
@@ -99,7 +101,7 @@ impl Worker {
             let uri = SecretUri::parse(&grant.uri, Form::Secret)?;
             let ruling = self.decide_use(request, session, sender, grant, &uri)?;
             if !ruling.is_allowed() && session.key != grant.made_with {
-                return Err(Refusal::Denied); // it stays good for the others
+                return Err(Refusal::Denied); // the grant stays valid for the entity's other tokens
             }
             if !ruling.is_allowed() {
                 return Ok(Presented { opened, owed: Owed::Revocation });
@@ -113,7 +115,7 @@ impl Worker {
             }
         }
         if standing == Standing::Exhausted {
-            // Maybe this very request took the last use, when it came before.
+            // An earlier attempt of this same request may have consumed the last use.
             let (_, done) = Mark::find(self, request, true, &session.key)?;
             return if done.is_some() { refuse(Problem::USE_ALREADY_CONSUMED) } else { Err(ended(counts, standing)) };
         }
@@ -124,7 +126,7 @@ impl Worker {
 }
 
 impl Worker {
-    /// Whether a request uses a grant that counts its uses, as far as this node knows: the leader counts them.
+    /// Whether a request presents a limited-use grant, according to this node's state. Only the leader counts uses.
     pub fn counts_a_use(&self, request: &Request) -> bool {
         if !request.presents_grant {
             return false;
@@ -134,7 +136,7 @@ impl Worker {
         found.is_some_and(|found| found.grant.max_uses.is_some())
     }
 
-    /// Decides one use of `grant` as a plain read of its secret is decided.
+    /// Decides one use of `grant` in the same way as a plain read of its secret.
     fn decide_use(
         &self,
         request: &Request,
@@ -149,7 +151,8 @@ impl Worker {
         };
         let ruling = decide(sender)?;
         let is_bound = grant.jkt.is_some() || grant.x5t.is_some();
-        // An unbound grant does not meet a rule that demands a binding, even if this request has a client certificate.
+        // An unbound grant does not satisfy a rule that requires a binding, even if this request has a client
+        // certificate.
         if ruling.is_allowed() && !is_bound && !matches!(sender, Sender::Unbound) {
             return decide(&Sender::Unbound);
         }
@@ -157,7 +160,7 @@ impl Worker {
     }
 }
 
-/// What the holder of a grant that has ended is told.
+/// Counts and returns the error for a grant that is no longer active.
 pub(super) fn ended(counts: &Counts, standing: Standing) -> Refusal {
     counts.note_ended(standing);
     Refusal::Problem(match standing {

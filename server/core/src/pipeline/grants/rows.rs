@@ -1,4 +1,4 @@
-//! The rows of grants: by the hash of the handle, grouped by holder.
+//! Grant storage: rows keyed by the hash of the handle and grouped by holder.
 
 use std::sync::Arc;
 
@@ -17,29 +17,29 @@ use crate::identity::token::Session;
 use crate::pipeline::grants::GrantState;
 use crate::runtime::worker::Worker;
 
-/// For how long a grant that has ended is still known, in seconds: whoever presents it learns what became of it.
+/// Seconds for which an expired grant is retained, so that a caller who presents it gets a specific error.
 const REMEMBERED_S: i64 = 600;
 
-/// A grant, opened, and what it was last decided by.
+/// A decrypted grant and its cached decision.
 #[derive(Debug)]
 pub struct OpenedGrant {
     /// The key of its row.
     pub key: [u8; 32],
-    /// As its row has it.
+    /// The grant as stored in its row.
     pub grant: Grant,
     /// The last decision of this process that permitted a use.
     pub decided: ArcSwapOption<CachedDecision>,
 }
 
-/// Grants with the keys of their rows, and the key after which the next page begins, if there may be one.
+/// A page of grants with their row keys, and the key after which the next page starts, if there may be one.
 pub type Page = (Vec<([u8; 32], Grant)>, Option<Vec<u8>>);
 
-/// Whose the grants are that a session makes.
+/// The holder of the grants that a session requests.
 pub fn holder(session: &Session) -> Holder {
     session.token.entity.map_or(Holder::Token(session.key), Holder::Entity)
 }
 
-/// The grant of this row key, as all commands before this one leave it.
+/// Reads the grant with this row key, including the effects of all earlier commands.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -47,25 +47,25 @@ pub fn get(draft: &mut Draft<'_>, key: &[u8; 32]) -> Result<Option<Grant>, Refus
     draft.get(Table::Grants, key)?.map(|opened| decode(opened.body.expose())).transpose()
 }
 
-/// Puts a grant in place.
+/// Stores a grant.
 ///
 /// # Errors
-/// The row's predecessor cannot be read.
+/// The previous row cannot be read.
 pub fn put(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
     let body = serde_json::to_vec(grant).map_err(|error| Refusal::internal(format!("grant: {error}")))?;
     let due = Some(grant.expires.plus_seconds(REMEMBERED_S).0);
     Ok(draft.put(Table::Grants, key, Columns { group: grant.holder.group().to_vec(), due, head: None }, &body)?)
 }
 
-/// The key under which it is remembered that a holder used an id for a grant.
+/// The row key that records a holder's use of a `jti`.
 pub fn key_of_jti(holder: &Holder, jti: &str, hash: impl FnOnce(&[u8]) -> [u8; 32]) -> [u8; 32] {
     hash(&[b"grant jti\0", holder.group(), b"\0", jti.as_bytes()].concat())
 }
 
-/// Remembers an id for as long as a grant that was made with it is known. Such a row has no group and no body.
+/// Stores a `jti` for as long as its grant is retained. Such a row has no group and no body.
 ///
 /// # Errors
-/// The row's predecessor cannot be read.
+/// The previous row cannot be read.
 pub fn remember_jti(draft: &mut Draft<'_>, key: &[u8; 32], grant: &Grant) -> Result<(), Refusal> {
     let due = Some(grant.expires.plus_seconds(REMEMBERED_S).0);
     Ok(draft.put(Table::Grants, key, Columns { due, ..Columns::default() }, b"")?)
@@ -76,10 +76,10 @@ fn decode(body: &[u8]) -> Result<Grant, Refusal> {
 }
 
 impl Worker {
-    /// The grant of this row key, as the state that can be read now has it.
+    /// Returns the grant with this row key from the applied state.
     ///
     /// # Errors
-    /// Sealed, or the row cannot be read.
+    /// The server is sealed, or the row cannot be read.
     pub fn grant(&self, key: &[u8; 32]) -> Result<Option<Arc<OpenedGrant>>, Refusal> {
         let copies = &self.app.state::<GrantState>().opened;
         let (found, generation) = copies.get(key);
@@ -94,10 +94,10 @@ impl Worker {
         Ok(Some(opened))
     }
 
-    /// The grant with this id.
+    /// Returns the grant with this id.
     ///
     /// # Errors
-    /// As [`Worker::grant`].
+    /// See [`Worker::grant`].
     pub fn grant_by_id(&self, id: Ulid) -> Result<Option<Arc<OpenedGrant>>, Refusal> {
         let rows = self.reader().children(Table::Grants, &handle::prefix_of(id), None, 2).map_err(storage)?;
         for row in rows {
@@ -109,11 +109,11 @@ impl Worker {
         Ok(None)
     }
 
-    /// A page of the grants of one holder, or of all holders, after the key `after`. It reads at most `limit` rows, and has
-    /// fewer grants where some of those are rows of a `jti`.
+    /// Returns a page of the grants of one holder, or of all holders, after the key `after`. Reads at most `limit`
+    /// rows, and returns fewer grants if some are `jti` rows.
     ///
     /// # Errors
-    /// Sealed, or a row cannot be read.
+    /// The server is sealed, or a row cannot be read.
     pub fn grants_of(&self, holder: Option<&Holder>, after: Option<&[u8]>, limit: usize) -> Result<Page, Refusal> {
         let (keys, reader) = (self.app.barrier.keyring()?, self.reader());
         let rows = match holder {
@@ -131,7 +131,7 @@ impl Worker {
     }
 }
 
-/// Whether a session is one of the holder's.
+/// Whether a session belongs to the holder.
 pub fn is_holder(session: &Session, holder: &Holder) -> bool {
     match holder {
         Holder::Entity(id) => session.token.entity == Some(Id(id.0)),

@@ -1,7 +1,8 @@
-//! What a request writes that presents a grant, before it does anything: the use is in the log before the value leaves the server.
+//! Commits the use of a presented grant before the request executes, so that the use is in the log before the value
+//! leaves the server.
 //!
-//! A crash between the two loses the use. None is ever given back, and none is counted twice: a use belongs to the one request
-//! that waits for its command.
+//! A crash between the two loses the use. A use is never refunded and never counted twice: it belongs to the one
+//! request that awaits its command.
 
 use std::cell::RefCell;
 
@@ -16,13 +17,13 @@ use crate::pipeline::context::Context;
 use crate::pipeline::grants::GrantState;
 use crate::request::question::Wanted;
 
-/// How often a use is decided anew because what decides keeps changing.
+/// Maximum number of attempts when the inputs of the decision keep changing.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Writes what the presented grant owes, and gives the grant as it stands now.
+/// Commits the pending write of a presented grant and returns the updated grant.
 ///
 /// # Errors
-/// It cannot be used any more; it was presented without its key; a new decision refuses what it allows. Those of
+/// The grant is no longer active, was presented without its key, or is denied by a new decision; the errors of
 /// [`Context::write`].
 pub async fn settle(context: &Context<'_>, presented: &Presented, wanted: &Wanted<'_>) -> Result<Grant, Refusal> {
     let mut presented = presented.clone();
@@ -74,15 +75,16 @@ pub async fn settle(context: &Context<'_>, presented: &Presented, wanted: &Wante
                 }
             }
         }
-        // Something changed that decides. The mark of the request went with the attempt.
+        // An input of the decision changed. The attempt consumed the request's idempotency fingerprint, so compute it
+        // again.
         context.refuse_again()?;
         let sender = context.permit.sender();
         presented = context.worker.present(context.request, context.session()?, sender, wanted)?;
     }
-    Err(Refusal::Unavailable("what decides about this grant changed too often; try again".into()))
+    Err(Refusal::Unavailable("the policies for this grant changed too often; try again".into()))
 }
 
-/// Makes the record of the request tell of the grant.
+/// Adds the use of the grant to the request's audit record.
 fn note(context: &Context<'_>, grant: &Grant) {
     context.note(|facts| {
         facts.kind = EventKind::GrantUsed;
@@ -90,7 +92,7 @@ fn note(context: &Context<'_>, grant: &Grant) {
     });
 }
 
-/// Changes a grant on whose strength nothing is done, with a record of its own.
+/// Updates a grant that does not authorize the request, with a separate audit record.
 async fn change(
     context: &Context<'_>,
     presented: &Presented,

@@ -1,5 +1,5 @@
-//! Whom a caller stands for. To find that out takes half a dozen rows under the barrier's lock, so the result is kept until any
-//! entity, alias or group changes.
+//! Resolves the entity of a login. This reads about six rows under the barrier's lock, so the result is cached until
+//! any entity, alias or group changes.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use crate::pipeline::login::Logins;
 #[derive(Debug)]
 pub(super) struct Admitted {
     pub(super) entity: Id,
-    /// Of the entity and all groups above it.
+    /// The policies of the entity and all its ancestor groups.
     pub(super) policies: Vec<String>,
-    /// Of the subjects, read before their rows were.
+    /// The generation of the subjects table, captured before its rows were read.
     generation: u64,
 }
 
-/// The entity that the caller stands for, made or updated by what an issuer says about it. `generation` is that of the subjects
-/// before the decision began.
+/// Returns the caller's entity, creating it or updating it from the issuer's claims. `generation` is that of the
+/// subjects table before the command began.
 pub(super) fn identify(
     context: &Context<'_>,
     draft: &mut Draft<'_>,
@@ -43,14 +43,14 @@ pub(super) fn identify(
     Ok(admitted)
 }
 
-/// A keyed hash of all that [`find`] depends on beside the subjects.
+/// A keyed hash of all inputs of [`find`] other than the subjects table.
 fn key(draft: &Draft<'_>, mount: Id, who: &Who) -> Result<[u8; 32], Refusal> {
     let metadata = who.metadata_on_alias.then_some(&who.metadata);
     let text = postcard::to_extend(&("admitted", mount, &who.alias, &who.asserted, metadata), Vec::with_capacity(512));
     Ok(draft.keyring().accessor_hash(&text.map_err(|error| Refusal::internal(error.to_string()))?))
 }
 
-/// The entity and the names of its policies.
+/// Returns the entity's id and the names of its policies.
 fn find(context: &Context<'_>, draft: &mut Draft<'_>, who: &Who) -> Result<(Id, Vec<String>), Refusal> {
     let mount = context.mount()?;
     let admitted = admit(draft, mount, &who.alias);

@@ -1,5 +1,5 @@
-//! Why log-ins were refused. The caller gets one answer for all wrong credentials, and the id of the decision; the cause goes to
-//! the log, and is kept for `authz explain`.
+//! Causes of failed logins. The caller gets the same error for all invalid credentials, plus a decision id. The cause
+//! is logged and cached for `authz explain`.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -12,51 +12,52 @@ use crate::error::Refusal;
 use crate::pipeline::context::Context;
 use crate::pipeline::login::Logins;
 
-/// Causes that a node keeps. They are apart from refusals by policy, which callers without a token must not push out.
+/// Maximum number of causes cached on a node. They are separate from policy denials, which unauthenticated callers must
+/// not be able to evict.
 const KEPT_MAX: usize = 4096;
-/// Characters of one cause.
+/// Maximum length of a cause, in characters.
 const TEXT_CHARS_MAX: usize = 512;
-/// Lines in the log each second.
+/// Maximum number of log lines per second.
 const LINES_PER_SECOND_MAX: u32 = 20;
 
-/// One refused log-in.
+/// One failed login.
 #[derive(Clone, Debug)]
 pub struct Cause {
     /// The decision's id.
     pub id: String,
-    /// When the request came in.
+    /// The arrival time of the request.
     pub at: Timestamp,
-    /// Where it came from.
+    /// The client's address.
     pub source: IpAddr,
-    /// The path of the method.
+    /// The mount path of the auth method.
     pub mount: String,
-    /// What was wrong. It never holds a credential.
+    /// The cause. Never contains a credential.
     pub text: String,
 }
 
-/// The last refused log-ins of this node.
+/// The most recent failed logins on this node.
 #[derive(Default, Debug)]
 pub struct Causes(Mutex<State>);
 
 #[derive(Default, Debug)]
 struct State {
     kept: VecDeque<Cause>,
-    /// The current second, and the refusals in it.
+    /// The current second, and the number of failures in it.
     second: (i64, u32),
 }
 
 impl Causes {
-    /// The one with this id.
+    /// Returns the cause with this decision id.
     pub fn find(&self, id: &str) -> Option<Cause> {
         self.lock().kept.iter().rev().find(|cause| cause.id == id).cloned()
     }
 
-    /// Forgets all.
+    /// Removes all causes.
     pub fn clear(&self) {
         self.lock().kept.clear();
     }
 
-    /// Keeps a cause, and says whether the log has room for it.
+    /// Caches a cause and returns whether the log's rate limit allows a line for it.
     fn keep(&self, cause: Cause, now: Timestamp) -> bool {
         let mut state = self.lock();
         if state.kept.len() >= KEPT_MAX {
@@ -73,13 +74,13 @@ impl Causes {
     }
 }
 
-/// Notes why this log-in fails, and gives `answer` back.
+/// Records why this login failed and returns `error`.
 pub fn refuse(context: &Context<'_>, answer: Refusal, cause: &str) -> Refusal {
     note(context, cause);
     answer
 }
 
-/// Notes why this log-in fails.
+/// Records why this login failed.
 pub fn note(context: &Context<'_>, cause: &str) {
     let (request, app) = (context.request, &context.worker.app);
     let cause = Cause {
@@ -91,7 +92,7 @@ pub fn note(context: &Context<'_>, cause: &str) {
     };
     if app.state::<Logins>().causes.keep(cause.clone(), app.barrier.now()) {
         let Cause { id, source, mount, text, .. } = &cause;
-        tracing::warn!(decision = %id, %mount, %source, cause = %text, "a log-in was refused");
+        tracing::warn!(decision = %id, %mount, %source, cause = %text, "login rejected");
     }
     context.note(|facts| facts.details.get_or_insert_default().decision_id = Some(cause.id.into()));
 }

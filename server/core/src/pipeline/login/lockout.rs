@@ -1,9 +1,9 @@
-//! Locks against guessed credentials.
+//! Lockout against credential guessing.
 //!
-//! Wrong credentials are counted by mount, name and source, whether there is such a name or not. Enough of them lock the name
-//! for that source, the right credentials included. WHY by source: otherwise anybody could lock somebody else out.
+//! Failed logins are counted by mount, name and source, whether or not the name exists. Enough failures lock the name
+//! for that source, even with valid credentials. Counting by source prevents an attacker from locking out other users.
 //!
-//! The counts are in the memory of the leader, where log-ins run. A new leader begins without any.
+//! The counts are held in the memory of the leader, which handles logins. A new leader starts with none.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -22,16 +22,16 @@ use crate::pipeline::context::Context;
 use crate::pipeline::login::Logins;
 use crate::tables::mounts::Mount;
 
-/// Names that are counted at once, of all sources together. Above it, one that is counted makes room.
+/// Maximum number of names tracked across all sources. At the limit, a new name evicts another.
 pub const FAILING_NAMES_MAX: usize = 1 << 17;
-/// Bytes of a locked name that are kept to show it.
+/// Maximum bytes of a locked name stored for display.
 const SHOWN_BYTES_MAX: usize = 256;
 
-/// The names that wrong credentials came for.
+/// Failed login counts by source and name.
 #[derive(Debug, Default)]
 pub struct Failures(Mutex<BTreeMap<Key, Count>>);
 
-/// WHY the source first: where room is needed, the neighbour makes it, and that is most likely another name of the same source.
+/// Sorted by source first: eviction removes the next key, which is most likely another name from the same source.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Key {
     source: Ipv6Addr,
@@ -42,26 +42,26 @@ struct Key {
 struct Count {
     mount: Id,
     wrong: u32,
-    /// When neither count nor lock matter any more.
+    /// When both the count and the lock expire.
     over: Timestamp,
     /// The name, once it is locked.
     locked: Option<Box<str>>,
 }
 
-/// A name that is locked.
+/// A locked name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Locked {
-    /// The mount of the log-in method.
+    /// The mount of the auth method.
     pub mount: Id,
-    /// The name, cut where it is very long.
+    /// The name, truncated if it is very long.
     pub name: String,
 }
 
-/// Finds out whether credentials for `name` are right, unless it is locked. [`Refusal::LoginFailed`] counts as wrong ones, a
-/// success makes up for those before. Other refusals, of bad input for instance, do not count.
+/// Runs `proof` to verify the credentials for `name`, unless the name is locked. [`Refusal::LoginFailed`] counts as a
+/// failure, and a success resets the count. Other errors, such as invalid input, do not count.
 ///
 /// # Errors
-/// What `proof` refuses; the name is locked.
+/// The errors of `proof`, or the name is locked.
 pub async fn guard<T>(
     context: &Context<'_>,
     name: &str,
@@ -79,10 +79,11 @@ pub async fn guard<T>(
     outcome
 }
 
-/// That a name is not locked. For a proof that has to wait: none should wait in vain. The record names the caller from now on.
+/// Checks that a name is not locked, and adds the caller to the audit record. Call it before queueing for a
+/// verification, so that a locked name does not wait needlessly.
 ///
 /// # Errors
-/// [`Refusal::Forbidden`], with the text that clients know.
+/// [`Refusal::Forbidden`], with the message that clients expect.
 pub fn check(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
     let mount = context.mount()?;
     let place = mount.path.strip_prefix("auth/").unwrap_or(&mount.path);
@@ -93,7 +94,8 @@ pub fn check(context: &Context<'_>, name: &str) -> Result<(), Refusal> {
     if is_locked { Err(Refusal::Forbidden("permission denied".into())) } else { Ok(()) }
 }
 
-/// Where the requests of one party come from: an address, or a network of IPv6, since everybody has one.
+/// The key by which clients are grouped: an IPv4 address, or an IPv6 /64 network, since a client usually controls a
+/// whole one.
 pub fn party(source: IpAddr) -> Ipv6Addr {
     match source.to_canonical() {
         IpAddr::V4(address) => address.to_ipv6_mapped(),
@@ -139,14 +141,14 @@ impl Failures {
             make_room(&mut counts, key);
         }
         let count = counts.entry(key).or_insert(Count { mount: mount.id, wrong: 0, over: now, locked: None });
-        // One that was locked begins anew, too.
+        // An expired lock also restarts the count.
         count.wrong = if now >= count.over { 1 } else { count.wrong.saturating_add(1) };
         let is_locked = count.wrong >= rules.threshold;
         count.over = now.plus_seconds(if is_locked { rules.duration_s } else { rules.reset_s });
         count.locked = is_locked.then(|| name[..name.floor_char_boundary(SHOWN_BYTES_MAX)].into());
     }
 
-    /// What is locked, each once, in order.
+    /// Returns the locked names, sorted and deduplicated.
     pub fn locked(&self, now: Timestamp) -> Vec<Locked> {
         let counts = self.lock();
         let locked = counts.values().filter(|count| now < count.over);
@@ -159,14 +161,14 @@ impl Failures {
         locked
     }
 
-    /// Forgets what came for a name of a mount, from everywhere.
+    /// Clears the failures of a name on a mount for all sources.
     pub fn unlock(&self, keyring: &Keyring, mount: Id, name: &str) {
         let digest = digest(keyring, mount, name);
         self.lock().retain(|key, _| key.name != digest);
     }
 }
 
-/// Takes away the next one in order, from the beginning again after the last.
+/// Evicts the entry after `key`, wrapping around at the end.
 fn make_room(counts: &mut BTreeMap<Key, Count>, key: Key) {
     let next = counts.range((Bound::Excluded(key), Bound::Unbounded)).next().map(|(next, _)| *next);
     if let Some(next) = next.or_else(|| counts.keys().next().copied()) {

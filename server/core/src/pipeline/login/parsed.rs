@@ -1,7 +1,7 @@
-//! Parsed copies of the configurations and roles of log-in methods, with the keys and connections that belong to them.
+//! Cache of the parsed configurations and roles of auth methods, with their keys and connections.
 //!
-//! After any change of an entry, the next use reads the row and compares it with the bytes that the copy was made of. So a copy
-//! outlives changes of other rows, and none needs to be invalidated.
+//! After any change to the entries table, the next use reads the row and compares it with the bytes that were parsed.
+//! So a cached value survives changes to other rows and never needs to be invalidated.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -18,13 +18,14 @@ use crate::error::Refusal;
 use crate::pipeline::login::Logins;
 use crate::runtime::worker::Worker;
 
-/// Copies of one mount. At the limit its roles are dropped; its configuration, which holds fetched keys, stays.
+/// Maximum number of cached entries per mount. At the limit its roles are evicted; its configuration, which holds
+/// fetched keys, stays.
 const COPIES_MAX: usize = 4096;
 
-/// The copies of one mount, by path.
+/// The cached entries of one mount, by path.
 type Copies = HashMap<String, Arc<dyn Any + Send + Sync>>;
 
-/// The copies of all mounts, for all threads.
+/// The cached entries of all mounts, shared by all threads.
 #[derive(Default)]
 pub struct Cache(RwLock<HashMap<Id, Copies>>);
 
@@ -32,22 +33,22 @@ pub struct Cache(RwLock<HashMap<Id, Copies>>);
 pub struct Parsed<T> {
     key: Vec<u8>,
     body: SecretBytes,
-    /// The last generation of the entries in which the row was seen to be this.
+    /// The last generation of the entries table in which the row was verified to be unchanged.
     seen: AtomicU64,
     value: T,
 }
 
 impl Cache {
-    /// Drops all copies.
+    /// Drops all cached entries.
     pub fn clear(&self) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
 }
 
-/// The entry at `path` below a mount, as this thread can read it.
+/// Returns the parsed entry at a mount-relative `path`, from the state that this thread can read.
 ///
 /// # Errors
-/// Sealed, or the row cannot be read.
+/// The server is sealed, or the row cannot be read.
 pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
     worker: &Worker,
     mount: Id,
@@ -55,7 +56,7 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
 ) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
     let (barrier, cache) = (&worker.app.barrier, &worker.app.state::<Logins>().parsed.0);
     let kept = |all: &HashMap<Id, Copies>| Arc::clone(all.get(&mount)?.get(path)?).downcast::<Parsed<T>>().ok();
-    // Read first: a change that comes in between makes a copy old, never wrongly new.
+    // Read the generation first: a concurrent change then makes the entry look stale, never falsely fresh.
     let generation = barrier.generations().of(Table::Entries);
     let copy = kept(&cache.read().unwrap_or_else(PoisonError::into_inner));
     if copy.as_ref().is_some_and(|copy| copy.seen.load(Ordering::Relaxed) == generation) {
@@ -91,16 +92,17 @@ pub fn load<T: DeserializeOwned + Send + Sync + 'static>(
 /// Parses the body of an entry.
 ///
 /// # Errors
-/// It is not what was written.
+/// The row is corrupt.
 pub fn decode<T: DeserializeOwned>(body: &SecretBytes) -> Result<T, Refusal> {
-    serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("row of a log-in method", error))
+    serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("auth method row", error))
 }
 
 impl<T> Parsed<T> {
-    /// Checks, in the command that makes the token, that the row is still what the log-in was judged by.
+    /// Checks, in the command that creates the token, that the row is unchanged since the login was verified against
+    /// it.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]: it was changed or deleted.
+    /// [`Refusal::Unavailable`]: the row was changed or deleted.
     pub fn confirm(&self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         if draft.stands(Table::Entries, self.seen.load(Ordering::Relaxed)) {
             return Ok(());
@@ -108,7 +110,7 @@ impl<T> Parsed<T> {
         match draft.get(Table::Entries, &self.key)? {
             Some(row) if row.body.expose() == self.body.expose() => Ok(()),
             _ => {
-                Err(Refusal::Unavailable("the role or the configuration changed during this log-in; try again".into()))
+                Err(Refusal::Unavailable("the role or the configuration changed during this login; try again".into()))
             }
         }
     }

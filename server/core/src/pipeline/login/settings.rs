@@ -1,4 +1,4 @@
-//! What a user or a role says of the tokens that it gives: the `token_…` parameters, which all log-in methods share.
+//! Token settings of users and roles: the `token_…` parameters that all auth methods share.
 
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -30,53 +30,53 @@ pub const FIELDS: [Field; 10] = [
     Field::text("token_type"),
 ];
 
-/// What every parameter of this kind begins with, but for the old names.
+/// The prefix of these parameters, which their legacy names lack.
 const PREFIX: &str = "token_";
 
-/// Settings of tokens, as they stand in the rows of users and roles. Renewing a token looks at them again.
+/// Token settings as stored in the rows of users and roles. They are read again when a token is renewed.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
     /// Names of policies.
     pub policies: Vec<String>,
-    /// Whether `default` is not among them.
+    /// Whether the `default` policy is omitted.
     pub no_default_policy: bool,
-    /// Seconds; 0 for the mount's.
+    /// The TTL in seconds; 0 for the mount's default.
     pub ttl_s: i64,
-    /// Seconds that renewals reach to; 0 for the mount's.
+    /// The maximum TTL in seconds, including renewals; 0 for the mount's.
     pub max_ttl_s: i64,
-    /// Seconds that the token never outlives; 0 for none.
+    /// The hard limit on the token's lifetime in seconds; 0 for none.
     pub explicit_max_ttl_s: i64,
-    /// Seconds of each renewal; 0 for a token that is not periodic.
+    /// The renewal period in seconds; 0 if the token is not periodic.
     pub period_s: i64,
-    /// Requests that it is good for; 0 for any number.
+    /// The number of uses; 0 for unlimited.
     pub uses: i64,
-    /// Addresses and networks from which it works; none for any.
+    /// The addresses and networks from which the token is valid; empty for any.
     pub bound_cidrs: Vec<String>,
-    /// Whether it works only from the address that logged in.
+    /// Whether the token is valid only from the address that logged in.
     pub strictly_bind_ip: bool,
-    /// What kind of token it is.
+    /// The token type.
     pub kind: Kind,
-    /// The old names (`policies`, `ttl`) under which some of these were given last: a read shows them, too.
+    /// The legacy names (`policies`, `ttl`) under which settings were last written. A read returns those names too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub old_names: Vec<Cow<'static, str>>,
 }
 
-/// What kind of token a user or role wants.
+/// The token type that a user or role requests.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// What the mount says.
+    /// The mount's default.
     #[default]
     Default,
     /// Stored, renewable, revocable.
     Service,
-    /// Not stored: it carries what it may.
+    /// Not stored: the token itself carries its rights.
     Batch,
 }
 
 impl Kind {
-    /// As parameters and answers have it.
+    /// The name in parameters and responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
@@ -85,8 +85,8 @@ impl Kind {
         }
     }
 
-    /// What a log-in gives where the mount's `token_type` says this: `service` and `batch` count for all of its tokens,
-    /// `default-service` and `default-batch` for users and roles that say nothing.
+    /// Resolves the type against the mount's `token_type`: `service` and `batch` apply to all its tokens,
+    /// `default-service` and `default-batch` only to users and roles that specify none.
     pub fn on(self, mount_type: Option<&str>) -> Self {
         match (mount_type, self) {
             (Some("batch"), _) | (Some("default-batch"), Self::Default) => Self::Batch,
@@ -96,16 +96,16 @@ impl Kind {
     }
 }
 
-/// Reads one setting, under its own name or else the old one, and notes which it was.
+/// Reads a setting under its current or legacy name, and tracks which was used.
 struct Reader<'a> {
     params: &'a Params<'a>,
-    /// Old names that the method takes.
+    /// The legacy names that the method accepts.
     takes: &'static [&'static str],
     noted: Vec<Cow<'static, str>>,
 }
 
 impl<'a> Reader<'a> {
-    /// The value of `name`, which begins with [`PREFIX`]; `None` where it was not given.
+    /// Returns the value of `name`, which starts with [`PREFIX`]; `None` if it was not given.
     fn read<T, E: Into<Refusal>>(
         &mut self,
         name: &'static str,
@@ -126,11 +126,11 @@ impl<'a> Reader<'a> {
 }
 
 impl Settings {
-    /// Takes over what is given, and leaves the rest. `old_names` are those that the method takes beside the new ones, without
-    /// `token_`; the new ones win. Gives warnings.
+    /// Applies the given parameters, leaves the other settings unchanged, and returns warnings. `old_names` are the
+    /// legacy names that the method also accepts, without `token_`; the current names take precedence.
     ///
     /// # Errors
-    /// A parameter is not of its type, or they do not go together: nothing may be stored.
+    /// A parameter has the wrong type, or the settings conflict. They must not be stored then.
     pub fn update(&mut self, params: &Params<'_>, old_names: &'static [&'static str]) -> Result<Vec<String>, Refusal> {
         let mut warnings = Vec::new();
         let mut given = Reader { params, takes: old_names, noted: std::mem::take(&mut self.old_names) };
@@ -155,10 +155,10 @@ impl Settings {
         Ok(warnings)
     }
 
-    /// Takes over the policies that are given, under the new name or the old one, and nothing else.
+    /// Applies only the policies, given under the current or the legacy name.
     ///
     /// # Errors
-    /// They are no list of names.
+    /// The value is not a list of names.
     pub fn update_policies(&mut self, params: &Params<'_>) -> Result<(), Refusal> {
         let noted = std::mem::take(&mut self.old_names);
         let mut given = Reader { params, takes: &["policies"], noted };
@@ -168,10 +168,10 @@ impl Settings {
         Ok(())
     }
 
-    /// That the settings go together.
+    /// Checks that the settings are consistent.
     ///
     /// # Errors
-    /// [`Refusal::Malformed`] with Vault's text.
+    /// [`Refusal::Malformed`] with Vault's message.
     pub fn check(&self) -> Result<(), Refusal> {
         let is_batch = self.kind == Kind::Batch;
         Err(Refusal::malformed(match self {
@@ -192,7 +192,7 @@ impl Settings {
         }))
     }
 
-    /// What a read of the user or role shows of them.
+    /// The settings as returned by a read of the user or role.
     pub fn shown(&self) -> Map<String, Value> {
         let mut shown = Map::new();
         let all = [
@@ -218,12 +218,13 @@ impl Settings {
         shown
     }
 
-    /// These settings with the policies that `token` already has, for methods whose renewals outlast a change of policies.
+    /// These settings with the policies that `token` already has, for methods that allow renewal after a change of
+    /// policies.
     pub fn with_policies_of(self, token: &Token) -> Self {
         Self { policies: token.policies.clone(), no_default_policy: true, ..self }
     }
 
-    /// What bounds the life of such a token of `mount`.
+    /// The lifetime limits of a token with these settings on `mount`.
     pub fn bounds(&self, mount: &Mount) -> Bounds {
         let max_s = if self.max_ttl_s > 0 { self.max_ttl_s.min(mount.max_lease()) } else { mount.max_lease() };
         Bounds {
@@ -234,29 +235,29 @@ impl Settings {
         }
     }
 
-    /// The addresses and networks from which a token works that `source` gets.
+    /// The bound CIDRs of a token issued to `source`.
     pub fn networks(&self, source: IpAddr) -> Vec<String> {
         if self.strictly_bind_ip { vec![source.to_canonical().to_string()] } else { self.bound_cidrs.clone() }
     }
 
-    /// Whether a token would work from there.
+    /// Whether a token would be valid from `source`.
     pub fn permit(&self, source: IpAddr) -> bool {
         let holds = |text: &String| Cidr::parse(text).is_ok_and(|bound| bound.contains(source));
         self.bound_cidrs.is_empty() || self.bound_cidrs.iter().any(holds)
     }
 }
 
-/// Addresses and networks in their one form.
+/// Parses addresses and networks into their canonical form.
 ///
 /// # Errors
-/// [`Refusal::Malformed`] with Vault's text for the first that is none.
+/// [`Refusal::Malformed`] with Vault's message for the first invalid one.
 pub fn read_networks(given: &[String]) -> Result<Vec<String>, Refusal> {
     let read = |text: &String| Cidr::parse(text).map(|cidr| cidr.to_string()).map_err(Refusal::malformed);
     given.iter().map(read).collect()
 }
 
 fn read_kind(params: &Params<'_>, warnings: &mut Vec<String>) -> Result<Kind, Refusal> {
-    // Anything but a string is refused by its text: a number has one.
+    // A value that is not a string, such as a number, is quoted as text in the error.
     let kind = params.string("token_type")?.ok_or(Refusal::malformed("invalid 'token_type' value null"))?;
     let settled = match &*kind {
         "" | "default" => return Ok(Kind::Default),

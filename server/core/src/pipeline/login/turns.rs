@@ -1,7 +1,7 @@
-//! Turns for work that is slow by design: a password is hashed for tens of milliseconds, so that guessing is slow, too.
+//! Limits concurrent password hashing, which takes tens of milliseconds by design so that guessing is slow.
 //!
-//! It is done beside the event loops, by a few threads at once. Who waits gets a turn in the order of sources, not of requests:
-//! ten thousand log-ins from one source keep another source waiting for one of them.
+//! Hashing runs outside the event loops, on a few threads at a time. Waiting requests are served round-robin by source:
+//! ten thousand logins from one source delay another source by only one hash.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,12 +12,12 @@ use tokio::sync::oneshot;
 use super::lockout::party;
 use crate::error::Refusal;
 
-/// Requests of one source that wait for their turn at once. One more is refused with 429.
+/// Maximum number of queued requests per source. Further ones are rejected with 429.
 pub const WAITING_OF_A_SOURCE_MAX: usize = 64;
-/// Requests that wait for their turn at once, of all sources. One more is refused with 503.
+/// Maximum number of queued requests across all sources. Further ones are rejected with 503.
 pub const WAITING_MAX: usize = 4096;
 
-/// Who works, and who waits for that.
+/// A semaphore for password hashing that is fair between sources.
 #[derive(Debug)]
 pub struct Turns {
     at_once: usize,
@@ -29,16 +29,16 @@ struct State {
     working: usize,
     waiting: usize,
     of_source: BTreeMap<Ipv6Addr, VecDeque<oneshot::Sender<Turn>>>,
-    /// Sources that wait, the next one first.
+    /// Sources with queued requests, the next one first.
     order: VecDeque<Ipv6Addr>,
 }
 
-/// Leave to work. Others wait until it is dropped.
+/// Permission to hash. Released on drop.
 #[derive(Debug)]
 pub struct Turn(Arc<Turns>);
 
 impl Turns {
-    /// So many work at once.
+    /// Creates a limiter with `concurrency` permits.
     pub fn new(at_once: usize) -> Arc<Self> {
         Arc::new(Self { at_once, state: Mutex::default() })
     }
@@ -47,10 +47,10 @@ impl Turns {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a turn.
+    /// Waits for a permit.
     ///
     /// # Errors
-    /// [`Refusal::TooMany`] if this source has too many that wait, [`Refusal::Unavailable`] if all together have.
+    /// [`Refusal::TooMany`] if this source's queue is full, [`Refusal::Unavailable`] if the total limit is reached.
     pub async fn take(self: &Arc<Self>, source: IpAddr) -> Result<Turn, Refusal> {
         let waits = {
             let mut state = self.lock();
@@ -60,10 +60,10 @@ impl Turns {
             }
             state.queue(party(source))?
         };
-        waits.await.map_err(|_| Refusal::internal("a turn was lost"))
+        waits.await.map_err(|_| Refusal::internal("a password hashing permit was lost"))
     }
 
-    /// Hands a turn on, or takes it back where nobody waits.
+    /// Hands a permit to the next waiter, or frees it if there is none.
     fn pass_on(self: &Arc<Self>) {
         let next = {
             let mut state = self.lock();
@@ -74,19 +74,19 @@ impl Turns {
             next
         };
         if let Some(next) = next {
-            // Who went away meanwhile drops the turn, and so passes it on.
+            // If the waiter was cancelled in the meantime, the permit is dropped and so released again.
             drop(next.send(Turn(Arc::clone(self))));
         }
     }
 }
 
-/// Does the work of a turn on a thread that no event loop runs on.
+/// Runs `work` on a blocking thread while the permit is held.
 ///
 /// # Errors
-/// [`Refusal::Internal`]: the work panicked, or the server stops.
+/// [`Refusal::Internal`]: `work` panicked, or the server is shutting down.
 pub async fn run<T: Send + 'static>(_: &Turn, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
     let done = tokio::task::spawn_blocking(work);
-    done.await.map_err(|error| Refusal::internal(format!("slow work of a log-in failed: {error}")))
+    done.await.map_err(|error| Refusal::internal(format!("password hashing failed: {error}")))
 }
 
 impl State {
@@ -96,7 +96,7 @@ impl State {
             return Err(Refusal::TooMany(1));
         }
         if self.waiting >= WAITING_MAX {
-            return Err(Refusal::Unavailable("too many log-ins at once; try again in a moment".into()));
+            return Err(Refusal::Unavailable("too many concurrent logins; try again in a moment".into()));
         }
         let (sender, receiver) = oneshot::channel();
         self.of_source.entry(source).or_default().push_back(sender);
@@ -107,7 +107,7 @@ impl State {
         Ok(receiver)
     }
 
-    /// The next one that still waits.
+    /// Dequeues the next waiter that has not been cancelled.
     fn next(&mut self) -> Option<oneshot::Sender<Turn>> {
         while let Some(source) = self.order.pop_front() {
             let Some(queue) = self.of_source.get_mut(&source) else { continue };

@@ -1,5 +1,5 @@
-//! How a request lives and ends: on its connection or in a task of its own, with an answer, a recorded refusal, or on another
-//! node.
+//! The lifecycle of a request. It runs on its connection or in its own task, and ends with a response, with a recorded
+//! error, or by being forwarded to another node.
 
 use std::cell::RefCell;
 use std::net::IpAddr;
@@ -21,53 +21,52 @@ use crate::request::{Face, Request, error_response};
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Closed;
 
-/// A term in which nobody leads: what is found in a state that lacks something is neither told nor committed.
+/// A term that never has a leader, so that results based on an incomplete state are neither returned nor committed.
 const NO_TERM: u64 = 0;
-/// How long a leader's state must have lacked something before it is told to step down all the same. Just elected it lacks
-/// something for a moment, and that may be the end of the token that asks.
+/// How long a leader's state must have been behind its log before it accepts a step-down request anyway. A new leader
+/// is briefly behind, and the missing entries may revoke the caller's token.
 pub(crate) const UNSETTLED_MIN: Duration = Duration::from_secs(8);
 
-/// How long a change waits for a mount whose secrets come to stand in another place.
+/// How long a write waits for a mount whose secrets are being moved to another store.
 const MOVE_MAX: Duration = Duration::from_secs(10);
-/// How often it looks.
+/// The polling interval during that wait.
 const MOVE_LOOK: Duration = Duration::from_millis(20);
-/// How often it begins anew because the mount was closed when it got there.
+/// How often a write restarts because the mount was closed after routing.
 const MOVE_TRIES: usize = 3;
 
-/// What carries a request's life.
+/// Whether a client disconnect cancels the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Footing {
-    /// The connection: when the client hangs up, the life ends where it stands.
+    /// The request runs on its connection and is cancelled when the client disconnects.
     Connection,
-    /// A task of its own, which goes on to the end.
+    /// The request runs to completion in its own task.
     Task,
 }
 
-/// There is no answer from here, and no record: another node is to be asked.
+/// The reason why a request must be forwarded to another node. This node produces no response and no audit record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Elsewhere {
-    /// This node does not lead and the request needs one that does. Nothing was changed.
+    /// The request needs the leader, and this node is not the leader. Nothing was changed.
     NotLeader,
-    /// The request was begun here, and what became of it is not known. It has an id of its caller's, so that another node
-    /// may begin it again.
+    /// The request started here and its outcome is unknown. It has an idempotency key, so another node can retry it.
     OutcomeUnknown,
 }
 
-/// How a life ended.
+/// The result of one attempt to run a request.
 pub enum Ending {
     Answered(Answer),
-    /// It needs a task of its own, and nothing was done yet.
+    /// The request needs its own task; nothing has been done yet.
     NeedsTask,
     Elsewhere(Elsewhere),
-    /// Its mount was closed since its route was found, and nothing was done.
+    /// The mount was closed after routing; nothing has been done.
     Closed(Box<(Facts, Refusal)>),
 }
 
-/// The life of a request. What may change something is done to its end, even if nobody waits for the answer any more.
-/// Answers with what was done, with the refusal, or, where that cannot be recorded, with that instead.
+/// Handles a request. A request that may write runs to completion even if the client disconnects. Returns the handler's
+/// response, the error response, or an audit error if the outcome cannot be recorded.
 ///
 /// # Errors
-/// [`Elsewhere`]: another node is to be asked.
+/// [`ForwardReason`]: the request must be forwarded to another node.
 pub async fn enforce(worker: &Rc<Worker>, request: &Rc<Request>) -> Result<Answer, Elsewhere> {
     let route = Route::find(worker, request);
     let mut ending = Ending::NeedsTask;
@@ -94,13 +93,12 @@ pub async fn enforce(worker: &Rc<Worker>, request: &Rc<Request>) -> Result<Answe
         Ending::Closed(refused) => Ok(Box::pin(end(worker, request, refused.0, &refused.1)).await),
         Ending::NeedsTask => Ok(error_response::render(
             request,
-            &Refusal::internal("a request that goes on to its end asked for that again"),
+            &Refusal::internal("a request in its own task asked for another task"),
         )),
     }
 }
 
-/// The route of a request. One that may change something waits for a mount that takes no changes for a moment: it may then be
-/// another engine that answers.
+/// Routes a request. A write waits while its mount is being moved, and may then be handled by another engine.
 async fn route_when_open(worker: &Worker, request: &Request) -> Route {
     let began = Instant::now();
     loop {
@@ -113,7 +111,7 @@ async fn route_when_open(worker: &Worker, request: &Request) -> Route {
     }
 }
 
-/// All steps, with the record of a refusal.
+/// Runs all steps once, and records an error if there is one.
 pub async fn live(worker: &Worker, request: &Request, route: Route, footing: Footing) -> Ending {
     let facts = RefCell::new(Facts::new(request.id, request.received, Some(request.source), request.face.channel()));
     if speaks_for_all(worker, &route) {
@@ -121,7 +119,7 @@ pub async fn live(worker: &Worker, request: &Request, route: Route, footing: Foo
         facts.borrow_mut().progress.term = Some(term);
     }
     let ended = match super::steps(worker, request, route, &facts, footing).await {
-        // Neither says anything of the state; and what may have been done must never look as if it was not.
+        // Neither error reveals state, and a write that may have happened must never be reported as not done.
         Err(refusal @ (Refusal::NotLeader | Refusal::OutcomeUnknown)) => Err(refusal),
         Err(refusal) => confirm(worker, &facts).await.and(Err(refusal)),
         ended => ended,
@@ -130,11 +128,11 @@ pub async fn live(worker: &Worker, request: &Request, route: Route, footing: Foo
         Ok(Some(answer)) => Ending::Answered(answer),
         Ok(None) => Ending::NeedsTask,
         Err(Refusal::NotLeader) if untouched(&facts) => Ending::Elsewhere(Elsewhere::NotLeader),
-        // The write that counts is recognised by its id, should it have been done.
+        // If the final write happened, the retry finds it by the idempotency key.
         Err(Refusal::NotLeader | Refusal::OutcomeUnknown) if may_begin_again(request, &facts) => {
             Ending::Elsewhere(Elsewhere::OutcomeUnknown)
         }
-        // One of its writes is done and the next one was not taken: to begin anew would do the first one twice.
+        // One write committed and the next was not accepted. A retry would repeat the first.
         Err(Refusal::NotLeader) => Ending::Answered(Box::pin(refuse(worker, request, &Refusal::OutcomeUnknown)).await),
         Err(Refusal::AuditUnavailable) if facts.borrow().progress.begun => {
             Ending::Answered(Box::pin(refuse(worker, request, &Refusal::OutcomeUnknown)).await)
@@ -146,28 +144,28 @@ pub async fn live(worker: &Worker, request: &Request, route: Route, footing: Foo
     }
 }
 
-/// The answer to a request that is refused, with the record of that.
+/// Adds denial details to the audit record, writes it, and returns the error response.
 async fn end(worker: &Worker, request: &Request, mut facts: Facts, refusal: &Refusal) -> Answer {
     super::told::note(worker, request, refusal, &mut facts);
     tell(worker, request, &facts, refusal).await
 }
 
-/// The term in which this node leads and may answer the request without a read point before; none that is one, for what any
-/// leader takes, from one whose state has lacked something for long.
+/// Returns the term in which this node is the leader and may handle the request without a prior read point. Returns
+/// [`NO_TERM`] for a [`RunsOn::LeaderEvenIfBehind`] endpoint if the leader's state has been behind for long.
 pub fn led_term(worker: &Worker, route: &Route) -> Option<u64> {
     let node = worker.app.barrier.node();
     let is_stuck = || node.unsettled_for().is_some_and(|time| time >= UNSETTLED_MIN);
     node.settled_term().or_else(|| (route.runs == Runs::AnyLeader && is_stuck()).then_some(NO_TERM))
 }
 
-/// Whether this node answers as the leader, without a read point before: what it says has to be of the term in which it leads.
+/// Whether this node responds as the leader, without a prior read point. The response must then come from its own term.
 fn speaks_for_all(worker: &Worker, route: &Route) -> bool {
     let barrier = &worker.app.barrier;
     route.needs_leader() && !barrier.node().is_alone() && !barrier.is_sealed()
 }
 
-/// Makes sure that what the leader is about to say was true while the request was under way: it is of the state of a term,
-/// which another leader may have left behind. What committed something needs no more: only who leads can commit.
+/// Confirms that this node was still the leader during the request, since a newer leader may have superseded its state.
+/// A request that committed a write needs no confirmation, because only the leader can commit.
 pub(crate) async fn confirm(worker: &Worker, facts: &RefCell<Facts>) -> Result<(), Refusal> {
     let term = facts.borrow().progress.term;
     if term.is_none() || !untouched(facts) {
@@ -178,25 +176,25 @@ pub(crate) async fn confirm(worker: &Worker, facts: &RefCell<Facts>) -> Result<(
     if leads_on { Ok(()) } else { Err(Refusal::NotLeader) }
 }
 
-/// Whether nothing was changed for a request so far, not even its token.
+/// Whether the request has changed nothing so far, not even its token.
 pub fn untouched(facts: &RefCell<Facts>) -> bool {
     facts.borrow().progress.is_untouched()
 }
 
-/// Whether a request that was begun may be begun again: it has an id of its caller's, by which what was done is found, and
-/// took no use of a token. Without a token nothing is kept under the id.
+/// Whether a started request can be retried: it has an idempotency key, by which completed writes are found, and
+/// consumed no token use. Keys are stored only for requests with a token.
 pub fn may_begin_again(request: &Request, facts: &RefCell<Facts>) -> bool {
     let facts = facts.borrow();
     request.callers_id.is_some() && facts.token.is_some() && !facts.progress.use_taken
 }
 
-/// The end of a request that no node can take at the moment: recorded and told here.
+/// Records and renders the error for a request that no node can currently handle.
 pub async fn refuse(worker: &Worker, request: &Request, refusal: &Refusal) -> Answer {
     let facts = Facts::new(request.id, request.received, Some(request.source), request.face.channel());
     tell(worker, request, &facts, refusal).await
 }
 
-/// Refuses a request whose URI names no mount. Only a caller with a valid token learns that.
+/// Rejects a request whose URI names no mount. Only a caller with a valid token learns that.
 pub async fn refuse_mount(worker: &Worker, request: &Request, uri: &SecretUri) -> Answer {
     let facts = RefCell::new(Facts::new(request.id, request.received, Some(request.source), request.face.channel()));
     let refusal = match super::session(worker, request, &facts) {
@@ -212,8 +210,8 @@ pub async fn refuse_mount(worker: &Worker, request: &Request, uri: &SecretUri) -
     tell(worker, request, &facts, &refusal).await
 }
 
-/// Records a refusal and renders it. Where it cannot be recorded the caller learns that, unless something was done or may
-/// have been: to hear that nothing was done would be wrong then.
+/// Records an error and renders it. If it cannot be recorded, returns the audit error instead, unless the request may
+/// have had an effect: reporting that nothing was done would then be wrong.
 async fn tell(worker: &Worker, request: &Request, facts: &Facts, refusal: &Refusal) -> Answer {
     match record_refusal(worker, facts, refusal).await {
         Ok(_) => super::told::add(request, refusal, facts, error_response::render(request, refusal)),
@@ -224,7 +222,7 @@ async fn tell(worker: &Worker, request: &Request, facts: &Facts, refusal: &Refus
     }
 }
 
-/// The same end for what never became a request: malformed, too large, elsewhere.
+/// Records the rejection of input that never became a request: malformed, too large, or for an unknown path.
 pub async fn turn_away(worker: &Worker, id: Id, source: IpAddr, face: Face, refusal: Refusal) -> Refusal {
     let mut facts = Facts::new(id, worker.app.barrier.now(), Some(source), face.channel());
     facts.kind = EventKind::UriRejected;
@@ -234,7 +232,7 @@ pub async fn turn_away(worker: &Worker, id: Id, source: IpAddr, face: Face, refu
     }
 }
 
-/// The one place where refusals are recorded. If even that cannot be done, the caller learns that instead.
+/// The only place where errors are recorded. If that fails, the caller gets the audit error instead.
 async fn record_refusal(worker: &Worker, facts: &Facts, refusal: &Refusal) -> Result<Receipt, Refusal> {
     let outcome = if refusal.is_denial() { EventOutcome::Deny } else { EventOutcome::Error };
     if let Refusal::Internal(detail) | Refusal::Integrity(detail) = refusal {

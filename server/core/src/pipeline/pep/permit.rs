@@ -1,4 +1,4 @@
-//! What a permit tells a handler.
+//! The accessors of a [`Permit`].
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::request::evidence::Sender;
 use crate::tables::mounts::Mount;
 
 impl Permit {
-    /// With no more than that it may be done.
+    /// Creates a permit with no grant, limits or extra rights.
     pub(super) fn of(caller: Caller, target: Target) -> Self {
         Self {
             caller,
@@ -28,37 +28,37 @@ impl Permit {
         }
     }
 
-    /// Whether something is to be written before it may be done.
+    /// Whether the presented grant requires a write before the request proceeds.
     pub(super) fn owes(&self) -> bool {
         self.grant.as_ref().is_some_and(|grant| grant.owed != Owed::Nothing)
     }
 
-    /// Whether doing it may change something.
+    /// Whether the request may write.
     pub fn changes(&self) -> bool {
         self.target.route.changes || self.owes()
     }
 
-    /// What the sender proved beside its token.
+    /// The sender proof that accompanied the token.
     pub fn sender(&self) -> &Sender {
         &self.caller.sender
     }
 
-    /// The token that called, where one was needed.
+    /// The caller's session, if a valid token was presented.
     pub fn session(&self) -> Option<&Arc<Session>> {
         self.caller.session.as_ref()
     }
 
-    /// The mount that answers.
+    /// The mount that handles the request.
     pub fn mount(&self) -> Option<&Arc<Mount>> {
         self.target.route.mount.as_ref()
     }
 
-    /// The way to the endpoint that answers.
+    /// The request's route.
     pub fn route(&self) -> &Route {
         &self.target.route
     }
 
-    /// The call, if the request came by another API than Vault's.
+    /// The parsed call, if the request used an API other than Vault's.
     pub fn call(&self) -> Option<&dyn Call> {
         self.target.call.as_deref()
     }
@@ -68,8 +68,8 @@ impl Permit {
         self.by_acl
     }
 
-    /// The one of create and update that a write must be to be permitted; `None` if both are. The secret store checks it when it
-    /// writes.
+    /// `Create` or `Update` if the caller may do only one of them; `None` if both are allowed. The secret store checks
+    /// it on write.
     pub fn only(&self) -> Option<Operation> {
         self.only
     }

@@ -1,5 +1,5 @@
-//! What is told and remembered of a refusal by policy. It is found out when the request is over, so that others pay nothing for
-//! it.
+//! The details of a policy denial that are cached and returned to the caller. They are computed after the request has
+//! failed, so that allowed requests pay nothing for them.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -23,23 +23,23 @@ use crate::runtime::worker::Worker;
 const CODE: HeaderName = HeaderName::from_static("keyward-code");
 const DECISION: HeaderName = HeaderName::from_static("keyward-decision");
 const HINT: HeaderName = HeaderName::from_static("keyward-hint");
-/// Bytes of a hint in a header.
+/// Maximum length of a hint in a header, in bytes.
 const HINT_BYTES_MAX: usize = 256;
 
-/// Whether this may be what came of a decision about a secret.
+/// Whether this error may result from a decision about a secret.
 fn is_of_policy(refusal: &Refusal) -> bool {
     let problems = [Problem::OBLIGATION_UNSUPPORTED, Problem::TENANT_MOUNT_MISMATCH];
     matches!(refusal, Refusal::Denied | Refusal::Items(Problem::ACCESS_DENIED, _))
         || problems.contains(&refusal.problem())
 }
 
-/// Remembers a refusal, if a policy refused a secret, and names the decision in the record.
+/// If a policy denied access to a secret, caches the denial and adds the decision id to the audit record.
 pub(super) fn note(worker: &Worker, request: &Request, refusal: &Refusal, facts: &mut Facts) {
     if matches!(refusal, Refusal::Unauthenticated | Refusal::Forbidden(_)) && facts.resource_ref.is_none() {
         name_secret(worker, request, facts);
     }
     if !is_of_policy(refusal) {
-        facts.refused = None; // what was refused before did not decide
+        facts.refused = None; // an earlier denial did not cause this error
         return;
     }
     if facts.refused.is_none() {
@@ -50,7 +50,7 @@ pub(super) fn note(worker: &Worker, request: &Request, refusal: &Refusal, facts:
     }
 }
 
-/// Adds the secret and the action to the record of a caller who was refused before its request was read.
+/// Adds the secret and the action to the audit record of a caller who was rejected before the request was parsed.
 fn name_secret(worker: &Worker, request: &Request, facts: &mut Facts) {
     let (route, Ok(params)) = (Route::find(worker, request), request.parameters()) else { return };
     if let Some((uri, action)) = route.endpoint.first_secret.and_then(|first| first(&params)) {
@@ -60,7 +60,7 @@ fn name_secret(worker: &Worker, request: &Request, facts: &mut Facts) {
     }
     let named = RefCell::new(Facts::new(request.id, request.received, Some(request.source), request.face.channel()));
     route.describe(&mut named.borrow_mut());
-    // A malformed request names what it can.
+    // A malformed request still fills in as much as it can.
     drop(canonicalise(worker, request, &params, route, &named));
     let named = named.into_inner();
     if named.resource_ref.is_some() {
@@ -69,7 +69,7 @@ fn name_secret(worker: &Worker, request: &Request, facts: &mut Facts) {
     }
 }
 
-/// What was refused; `None` if that was no secret.
+/// Reconstructs and caches the denial; `None` if it was not about a secret.
 fn find(worker: &Worker, request: &Request, facts: &Facts) -> Option<Arc<Refused>> {
     let session = worker.session(request.token()?).ok()??;
     let (route, params) = (Route::find(worker, request), request.parameters().ok()?);
@@ -94,7 +94,7 @@ fn find(worker: &Worker, request: &Request, facts: &Facts) -> Option<Arc<Refused
         return Some(note(&Question { purpose, ..Question::clone(question) }));
     }
     let Ok(target) = &target else {
-        // An id of no secret is refused like that of one that the caller may not use.
+        // An unknown id is denied like the id of a secret that the caller may not access.
         return is_call.then(|| worker.note_refused(&session, request, anew.borrow().action, None));
     };
     let tables = worker.tables().ok()?;
@@ -107,7 +107,8 @@ fn find(worker: &Worker, request: &Request, facts: &Facts) -> Option<Arc<Refused
     Some(note(&Question { sender, ..question }))
 }
 
-/// Adds to a refusal what its caller may know: in a problem document, or in header fields on Vault's paths.
+/// Adds the details that the caller may see to an error response: in the problem document, or in headers on Vault's
+/// paths.
 pub(super) fn add(request: &Request, refusal: &Refusal, facts: &Facts, mut answer: Answer) -> Answer {
     if facts.login.is_some() {
         let id = facts.details.as_ref().and_then(|details| details.decision_id.as_deref());
@@ -134,7 +135,7 @@ pub(super) fn add(request: &Request, refusal: &Refusal, facts: &Facts, mut answe
     answer
 }
 
-/// Text as a header can have it: other than visible ASCII and spaces becomes `?`, and a long one ends early.
+/// Makes text safe for a header: replaces all but visible ASCII and spaces with `?`, and truncates it.
 fn visible(text: &str) -> String {
     let safe = |c: char| if c.is_ascii_graphic() || c == ' ' { c } else { '?' };
     text.chars().take(HINT_BYTES_MAX).map(safe).collect()
@@ -145,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_has_visible_ascii_only() {
+    fn header_contains_only_visible_ascii() {
         assert_eq!(visible("needs the purpose `a b`"), "needs the purpose `a b`");
         assert_eq!(visible("a\r\nSet-Cookie: x\u{e4}\0"), "a??Set-Cookie: x??");
         assert_eq!(visible(&"\u{1f511}".repeat(1000)).len(), HINT_BYTES_MAX);

@@ -13,7 +13,7 @@ use crate::identity::token::Session;
 use crate::request::Request;
 use crate::runtime::worker::Worker;
 
-/// Takes one use of a token, in the log, before anything is done with it.
+/// Consumes one use of a token and commits that before the request executes.
 pub(super) async fn count(worker: &Worker, caller: Caller, facts: &RefCell<Facts>) -> Result<Caller, Refusal> {
     let Some(key) = caller.session.as_ref().map(|session| session.key) else { return Err(Refusal::Unauthenticated) };
     facts.borrow_mut().progress.use_taken = true;
@@ -25,7 +25,7 @@ pub(super) async fn count(worker: &Worker, caller: Caller, facts: &RefCell<Facts
             if token.uses < 0 {
                 return Err(Refusal::Unauthenticated); // another request took the last use
             }
-            // The last use leaves a mark that no second request passes; the token goes when this request is done.
+            // The last use sets -1, which blocks further requests. The token is revoked when this request completes.
             token.uses = if token.uses == 1 { -1 } else { token.uses - 1 };
             token::put(draft, &key, &token, &parent)?;
             Ok((token, parent))
@@ -40,7 +40,7 @@ pub(super) async fn count(worker: &Worker, caller: Caller, facts: &RefCell<Facts
     Ok(Caller { session, counts: false, last_use, ..caller })
 }
 
-/// Revokes a token whose last use this was.
+/// Revokes a token after its last use.
 pub(super) async fn end_spent(worker: &Worker, request: &Request, session: &Arc<Session>) -> Result<(), Refusal> {
     let mut intent = Facts::new(request.id, worker.app.barrier.now(), Some(request.source), "system");
     intent.set(EventKind::TokenRevoked, "", "token");

@@ -1,4 +1,4 @@
-//! What the caller's rights say to a request.
+//! Checks a request against the caller's rights.
 
 use std::borrow::Cow;
 
@@ -22,11 +22,10 @@ use crate::runtime::idempotency::Mark;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::MountTable;
 
-/// What comes of the verdict of ACL policies. About a secret others have a say, too, where there are any: whether they permit it
-/// by themselves is the result.
+/// Combines the ACL verdict with any rules about the secret. Returns whether a rule permits the request on its own.
 ///
 /// # Errors
-/// It may not be done.
+/// The request is denied.
 pub(super) fn settle(
     rights: &Rights<'_>,
     verdict: &Verdict<'_>,
@@ -51,7 +50,7 @@ pub(super) fn settle(
     outcome.refusal(request.face).map_or(Ok(permits), Err)
 }
 
-/// What a request wants to do with which secret; `None` if it is about none.
+/// Returns the action and the secret of a request; `None` if it is not about a secret.
 pub(super) fn question<'a>(
     mounts: &MountTable,
     request: &'a Request,
@@ -73,17 +72,17 @@ pub(super) fn question<'a>(
     Some(Question { key: wanted.key.map(Cow::Borrowed), selector, purpose: wanted.purpose, ..question })
 }
 
-/// What ACL policies say.
+/// The result of checking a request against ACL policies.
 pub(super) struct Said<'a> {
-    /// Whether it may be done, and how.
+    /// Whether the request is allowed, and with which limits.
     pub(super) verdict: Verdict<'a>,
-    /// Only to tell that the same was done before.
+    /// Whether it is allowed only as the retry of a completed request.
     pub(super) again: bool,
-    /// Only if it is this, which the handler finds out.
+    /// `Create` or `Update`, if only one is allowed. The handler determines which applies.
     pub(super) only: Option<Operation>,
 }
 
-/// The verdict.
+/// Checks a request against the caller's ACL policies.
 pub(super) fn of<'a>(
     worker: &Worker,
     request: &Request,
@@ -109,7 +108,8 @@ pub(super) fn of<'a>(
                 }
             };
             let mut verdict = judge(rights, request, params, operation);
-            // What it made is there by now. Whoever may only make it is still told that it was done.
+            // On a retry, the object that the request created already exists. A caller with only `create` must still
+            // learn that it succeeded.
             if !verdict.allowed && matches!(Mark::find(worker, request, route.changes, &session.key), Ok((_, Some(_))))
             {
                 again = true;
@@ -123,12 +123,13 @@ pub(super) fn of<'a>(
     Ok(Said { verdict, again, only })
 }
 
-/// Asks about one operation on the request's path.
+/// Returns the ACL verdict for one operation on the request's path.
 pub fn judge<'a>(rights: &'a Rights<'_>, request: &Request, params: &Params<'_>, operation: Operation) -> Verdict<'a> {
     rights.acl(&Ask { operation, path: &request.path, parameters: Some(params), wrap_ttl: request.wrap_ttl })
 }
 
-/// The one of create and update that the caller may do, where only the handler can find out which of them a write is.
+/// Returns `Create` or `Update` if the caller may do only one of them, for endpoints whose handler does the existence
+/// check.
 fn only_one(request: &Request, params: &Params<'_>, route: &Route, rights: &Rights<'_>) -> Option<Operation> {
     if !route.endpoint.looks || route.wrong_verb || route.captured(request).is_empty() {
         return None;
@@ -142,8 +143,8 @@ fn only_one(request: &Request, params: &Params<'_>, route: &Route, rights: &Righ
     }
 }
 
-/// Whether a write to an endpoint with an existence check makes something new or changes it. `None` unless the caller may do one
-/// of the two and not the other.
+/// Runs the endpoint's existence check to classify a write as `Create` or `Update`. `None` unless the caller may do
+/// exactly one of them.
 fn create_or_update(
     worker: &Worker,
     request: &Request,

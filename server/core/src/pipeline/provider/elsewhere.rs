@@ -1,4 +1,4 @@
-//! Mounts whose secrets stand elsewhere: how a mount is told where, and what is kept of that.
+//! Mounts backed by an external store: their settings and their cached provider state.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -22,45 +22,46 @@ use crate::runtime::state::NodeState;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::{Mount, MountTable};
 
-/// The format of the data in which such mounts can be kept.
+/// The first data format that supports such mounts.
 const FORMAT: u32 = 4;
 
-/// Part of the declaration of an engine whose secrets stand elsewhere.
+/// The part of an engine's declaration that describes its external store.
 pub struct Elsewhere {
-    /// Who keeps them: the type that a mount of it is enabled with, and how records call it.
+    /// The store's name: the type that its mounts are enabled with, also used in audit records.
     pub name: &'static str,
-    /// How the URIs of its secrets begin, without `://`.
+    /// The URI scheme of its secrets, without `://`.
     pub scheme: &'static str,
-    /// Who keeps them, also where they have no URIs and so no [`provider`](crate::pipeline::endpoint::Engine::provider).
+    /// The provider. Also set for stores whose secrets have no URIs, and so no
+    /// [`provider`](crate::pipeline::endpoint::Engine::provider) on the engine.
     pub provider: ProviderOf,
-    /// Finds out whether the settings in a request work.
+    /// Validates the settings in a request against the store.
     pub settle: Settle,
-    /// What is told of the settings of a mount, and how the store is: never a credential.
+    /// Describes a mount's settings and the store's status. Never includes a credential.
     pub show: Show,
 }
 
-/// Finds out whether settings work: the member `store` of a request, a JSON object. What it does not say stays as it is at
-/// `mount`, if that is there already.
+/// Validates `store`, the JSON object of that name in a request. Omitted settings keep their values from `mount`, if it
+/// already exists.
 pub type Settle = for<'a> fn(&'a Context<'a>, mount: Option<&'a Arc<Mount>>, store: &'a str) -> Reply<'a, Settled>;
-/// Tells of the settings of a mount.
+/// Describes the settings of a mount.
 pub type Show = for<'a> fn(&'a Context<'a>, &'a Arc<Mount>) -> Reply<'a, Value>;
 
-/// Settings that work.
+/// Store settings that have been validated.
 #[derive(Debug)]
 pub struct Settled {
-    /// The engine that answers below the mount, by its name in the rows of mounts.
+    /// The type name of the engine that serves the mount.
     pub kind: &'static str,
-    /// The version of KV that clients see there.
+    /// The KV version that clients see.
     pub version: &'static str,
-    /// What the engine reads again with [`settings`].
+    /// The serialized settings, which the engine reads back with [`settings`].
     pub settings: SecretBytes,
 }
 
 impl Settled {
-    /// Writes the settings below their mount, which is written after that.
+    /// Writes the settings under their mount and updates `mount`, which the caller writes afterwards.
     ///
     /// # Errors
-    /// A member runs a release that does not know such mounts; a row cannot be read.
+    /// A member runs a release that does not support such mounts, or a row cannot be read.
     pub fn put(&self, draft: &mut Draft<'_>, mount: &mut Mount) -> Result<(), Refusal> {
         formats::demand(draft, FORMAT)?;
         mount.kind = self.kind.into();
@@ -70,17 +71,17 @@ impl Settled {
     }
 }
 
-/// The settings of a mount.
+/// Reads the store settings of a mount.
 ///
 /// # Errors
-/// Sealed; there are none, or they cannot be read.
+/// The server is sealed, or the settings are missing or cannot be read.
 pub fn settings(worker: &Worker, mount: &Mount) -> Result<SecretBytes, Refusal> {
     let barrier = &worker.app.barrier;
     let found = barrier.read(worker.reader(), Table::Entries, &key(&*barrier.keyring()?, mount.id))?;
-    found.map(|opened| opened.body).ok_or_else(|| Refusal::internal("a mount does not know where its secrets stand"))
+    found.map(|opened| opened.body).ok_or_else(|| Refusal::internal("the external store settings of a mount are missing"))
 }
 
-/// Forgets the settings of a mount whose secrets stand here by now.
+/// Removes the store settings of a mount whose secrets are now stored locally.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -89,27 +90,27 @@ pub fn forget(draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
     Ok(draft.remove(Table::Entries, &key)?)
 }
 
-/// Their row: an entry below the mount that goes with it, under the name that no secret has.
+/// The key of the settings row: an entry that is removed with the mount, under the empty name, which no secret has.
 fn key(keyring: &Keyring, mount: Id) -> Vec<u8> {
     Tree { mount, leaves: Table::Entries }.key(keyring, "")
 }
 
-/// What engines keep of such mounts, for all threads: connections, a log-in. It goes with the keys.
+/// Per-mount provider state, such as connections and logins, shared by all threads. Cleared on seal.
 #[derive(Default)]
 pub struct Kept {
     mounts: RwLock<HashMap<Id, OfMount>>,
-    /// How many of the stores did not answer when they were last asked.
+    /// The number of stores that did not respond to their last request.
     pub failing: Arc<AtomicU64>,
 }
 
-/// What is kept of one mount, and how often that was told where its secrets stand.
+/// The version of a mount's store settings, and the state built from them.
 type OfMount = (u64, Arc<dyn Any + Send + Sync>);
 
 impl Kept {
-    /// What is kept of a mount, made of its settings if they are new.
+    /// Returns the cached state of a mount, building it with `make` if the settings are new.
     ///
     /// # Errors
-    /// As `make`.
+    /// The errors of `make`.
     pub fn get<T: Send + Sync + 'static>(
         &self,
         worker: &Worker,
@@ -127,7 +128,7 @@ impl Kept {
         if let Some((_, other)) = all.get(&mount.id).filter(|known| known.0 == mount.told) {
             return Arc::clone(other)
                 .downcast()
-                .map_err(|_| Refusal::internal("two engines keep something of one mount"));
+                .map_err(|_| Refusal::internal("two engines cached state for the same mount"));
         }
         if !worker.app.barrier.is_sealed() {
             all.insert(mount.id, (mount.told, Arc::clone(&made) as Arc<dyn Any + Send + Sync>));
@@ -135,13 +136,13 @@ impl Kept {
         Ok(made)
     }
 
-    /// Lets go of what is kept of mounts whose secrets do not stand elsewhere any more.
+    /// Drops the state of mounts that no longer use an external store.
     pub fn keep_only(&self, mounts: &MountTable) {
         let is_elsewhere = |id: &Id| mounts.iter().any(|mount| mount.id == *id && mount.external_store().is_some());
         self.mounts.write().unwrap_or_else(PoisonError::into_inner).retain(|id, _| is_elsewhere(id));
     }
 
-    /// Lets go of everything.
+    /// Drops all cached state.
     pub fn clear(&self) {
         self.mounts.write().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -149,13 +150,13 @@ impl Kept {
 
 impl fmt::Debug for Elsewhere {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Elsewhere").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("ExternalStore").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for Kept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Kept").finish_non_exhaustive()
+        f.debug_struct("ProviderCache").finish_non_exhaustive()
     }
 }
 

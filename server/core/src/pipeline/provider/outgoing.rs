@@ -1,4 +1,4 @@
-//! Changes that are on their way to other stores: whoever takes the secrets of a mount over has to know of them.
+//! Tracks in-flight writes to external stores, which a migration of the mount's secrets must account for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,10 +10,10 @@ use tokio::sync::Notify;
 use crate::runtime::app::App;
 use crate::runtime::state::NodeState;
 
-/// Paths that are noted of one mount. Above it nothing is noted any more, and whoever asked for it begins anew.
+/// Maximum number of changed paths tracked per mount. Beyond it tracking stops, and the migration starts over.
 const PATHS_MAX: usize = 100_000;
 
-/// Changes that this node sends to other stores, by mount.
+/// The writes that this node sends to external stores, by mount.
 #[derive(Default)]
 pub struct Outgoing {
     mounts: Mutex<BTreeMap<Id, OfMount>>,
@@ -26,7 +26,7 @@ struct OfMount {
     noted: Option<BTreeSet<String>>,
 }
 
-/// A change that is on its way until this is dropped.
+/// Marks a write as in flight until dropped.
 pub struct Sent<'a> {
     outgoing: &'a Outgoing,
     mount: Id,
@@ -34,7 +34,7 @@ pub struct Sent<'a> {
 }
 
 impl Outgoing {
-    /// A change of the secret at `path` begins.
+    /// Registers the start of a write to the secret at `path`.
     pub fn begin(&self, mount: Id, path: &str) -> Sent<'_> {
         let mut mounts = self.lock();
         let of_mount = mounts.entry(mount).or_default();
@@ -48,14 +48,14 @@ impl Outgoing {
         Sent { outgoing: self, mount, path: path.to_owned() }
     }
 
-    /// Notes from now on which secrets of a mount are changed, those included that are being changed.
+    /// Starts tracking which secrets of a mount are changed, including writes already in flight.
     pub fn note(&self, mount: Id) {
         let mut mounts = self.lock();
         let of_mount = mounts.entry(mount).or_default();
         of_mount.noted = Some(of_mount.under_way.iter().cloned().collect());
     }
 
-    /// The secrets that were changed since, and ends the notes. `None`: nobody noted them, or they were too many.
+    /// Stops tracking and returns the changed paths. `None` if tracking was not started or there were too many.
     pub fn noted(&self, mount: Id) -> Option<BTreeSet<String>> {
         let mut mounts = self.lock();
         let noted = mounts.get_mut(&mount)?.noted.take();
@@ -63,7 +63,7 @@ impl Outgoing {
         noted
     }
 
-    /// Waits until no change of a mount is on its way.
+    /// Waits until a mount has no writes in flight.
     pub async fn all_ended(&self, mount: Id) {
         loop {
             let ended = self.ended.notified();
@@ -109,7 +109,7 @@ impl fmt::Debug for Outgoing {
 
 impl fmt::Debug for Sent<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sent").field("mount", &self.mount).finish_non_exhaustive()
+        f.debug_struct("WriteGuard").field("mount", &self.mount).finish_non_exhaustive()
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_changed_is_noted_from_its_beginning_to_its_end() {
+    async fn tracks_writes_from_start_to_completion() {
         let (outgoing, mount, other) = (Outgoing::default(), Id([1; 16]), Id([2; 16]));
         drop(outgoing.begin(mount, "before"));
         let early = outgoing.begin(mount, "early");

@@ -13,7 +13,7 @@ const HERE: [u8; 4] = [192, 0, 2, 1];
 const THERE: [u8; 4] = [192, 0, 2, 2];
 
 #[test]
-fn five_wrong_ones_lock_a_name_for_their_source() {
+fn five_failures_lock_name_for_source() {
         let keyring = Keyring::generate(Id::ZERO, Timestamp(0), &SeededEntropy::new(1));
         let mount = Mount::identity(&keyring);
         let (failures, now) = (Failures::default(), Timestamp(0).plus_seconds(1_000_000));
@@ -24,11 +24,11 @@ fn five_wrong_ones_lock_a_name_for_their_source() {
         assert!(!failures.is_locked(&mount, key(HERE, 1), now) && failures.locked(now).is_empty());
         wrong(key(HERE, 1), now);
         assert!(failures.is_locked(&mount, key(HERE, 1), now.plus_seconds(899)));
-        assert!(!failures.is_locked(&mount, key(HERE, 1), now.plus_seconds(900)), "it ends by itself");
+        assert!(!failures.is_locked(&mount, key(HERE, 1), now.plus_seconds(900)), "the lock expires");
         assert!(!failures.is_locked(&mount, key(THERE, 1), now), "another source is not locked out");
         assert!(!failures.is_locked(&mount, key(HERE, 2), now), "nor is another name");
         assert_eq!(failures.locked(now), [Locked { mount: mount.id, name: "ann".into() }]);
-        // After the lock the count begins anew.
+        // The count restarts after the lock expires.
         wrong(key(HERE, 1), now.plus_seconds(900));
         assert!(!failures.is_locked(&mount, key(HERE, 1), now.plus_seconds(900)));
 
@@ -55,7 +55,7 @@ fn five_wrong_ones_lock_a_name_for_their_source() {
 }
 
 #[test]
-fn a_flood_of_names_pushes_out_its_own() {
+fn flood_of_names_evicts_entries_of_same_source() {
     let mut counts = BTreeMap::new();
     let count = || Count { mount: Id::ZERO, wrong: 1, over: Timestamp(0), locked: None };
     for name in 0..100 {
@@ -70,7 +70,7 @@ fn a_flood_of_names_pushes_out_its_own() {
 }
 
 #[test]
-fn a_party_has_one_address_or_one_network() {
+fn groups_sources_by_ipv4_address_or_ipv6_network() {
     let party = |text: &str| party(text.parse().unwrap());
     assert_eq!(party("192.0.2.1"), party("::ffff:192.0.2.1"));
     assert_ne!(party("192.0.2.1"), party("192.0.2.2"));

@@ -15,7 +15,7 @@ fn update(settings: &mut Settings, body: &Value) -> Result<Vec<String>, String> 
 }
 
 #[test]
-fn only_what_is_given_changes() {
+fn update_changes_only_given_parameters() {
     let mut settings = Settings::default();
     let first = json!({ "token_policies": "B, a", "token_ttl": "15m", "token_bound_cidrs": ["10.0.0.1/32"], "token_num_uses": 3 });
     assert_eq!(update(&mut settings, &first), Ok(vec![]));
@@ -34,7 +34,7 @@ fn only_what_is_given_changes() {
 }
 
 #[test]
-fn an_old_name_is_shown_while_it_is_the_last_one_used() {
+fn legacy_name_is_returned_if_last_used() {
     let mut settings = Settings::default();
     update(&mut settings, &json!({ "policies": "x", "ttl": 5, "max_ttl": 0 })).unwrap();
     let shown = settings.shown();
@@ -45,13 +45,13 @@ fn an_old_name_is_shown_while_it_is_the_last_one_used() {
     let shown = settings.shown();
     assert_eq!((shown.get("policies"), &shown["token_policies"]), (None, &json!(["y"])));
     assert_eq!((&shown["ttl"], &shown["token_ttl"]), (&json!(7), &json!(7)), "the new name wins");
-    // A name that the method does not take is none of its business.
+    // Legacy names that the method does not accept are ignored.
     update(&mut settings, &json!({ "period": 9, "num_uses": 9 })).unwrap();
     assert_eq!((settings.period_s, settings.uses), (0, 0));
 }
 
 #[test]
-fn what_does_not_go_together_is_refused() {
+fn rejects_invalid_and_conflicting_settings() {
     let address = "error parsing address \"x\": Unable to convert \"x\" to an IPv4 or IPv6 address, or a UNIX Socket";
     let negative =
         "Field validation failed: error converting input for field \"token_ttl\": cannot provide negative value '-5'";
@@ -86,7 +86,7 @@ fn what_does_not_go_together_is_refused() {
 }
 
 #[test]
-fn the_mount_may_decide_on_the_kind() {
+fn mount_token_type_overrides_or_sets_default() {
     use Kind::{Batch, Default, Service};
     for (mount, own, kind) in [
         (None, Default, Service),
@@ -103,7 +103,7 @@ fn the_mount_may_decide_on_the_kind() {
 }
 
 #[test]
-fn a_row_from_before_a_setting_was_known_is_read() {
+fn reads_row_with_missing_fields() {
     let settings = Settings { ttl_s: 5, kind: Kind::Batch, ..Settings::default() };
     let row = serde_json::to_string(&settings).unwrap();
     assert_eq!(serde_json::from_str::<Settings>(&row).unwrap(), settings);

@@ -10,7 +10,7 @@ fn run(test: impl AsyncFnOnce()) {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(test());
 }
 
-/// Those that have their turn, of futures that were begun.
+/// Polls the pending futures and returns those that acquired a permit.
 async fn served(
     waiting: &mut [(u8, std::pin::Pin<Box<impl Future<Output = Result<Turn, Refusal>>>>)],
 ) -> Vec<(u8, Turn)> {
@@ -26,7 +26,7 @@ async fn served(
 }
 
 #[test]
-fn sources_take_turns() {
+fn serves_sources_round_robin() {
     run(async || {
         let turns = Turns::new(1);
         let mut held = turns.take(source(1)).await.unwrap();
@@ -54,7 +54,7 @@ fn sources_take_turns() {
 }
 
 #[test]
-fn who_went_away_takes_no_turn() {
+fn cancelled_waiter_releases_its_permit() {
     run(async || {
         let turns = Turns::new(1);
         let held = turns.take(source(1)).await.unwrap();
@@ -65,7 +65,7 @@ fn who_went_away_takes_no_turn() {
         drop(held);
         drop(there.await.unwrap());
         assert_eq!(turns.lock().working, 0);
-        // It got its turn and went away before it knew.
+        // The waiter is cancelled after it was sent a permit but before it was polled.
         let held = turns.take(source(1)).await.unwrap();
         let mut late = Box::pin(turns.take(source(2)));
         assert!(std::future::poll_fn(|context| Poll::Ready(late.as_mut().poll(context).is_pending())).await);
@@ -76,7 +76,7 @@ fn who_went_away_takes_no_turn() {
 }
 
 #[test]
-fn a_source_that_waits_too_much_is_told_so_and_others_are_not() {
+fn rejects_waiters_over_source_and_total_limits() {
     run(async || {
         let turns = Turns::new(1);
         let _held = turns.take(source(1)).await.unwrap();
