@@ -1,7 +1,7 @@
-//! A backup of this node while it serves.
+//! Online backups of this node.
 //!
-//! A thread reads one pinned state. Writers do not wait for it, but SQLite's write-ahead log grows until it ends. So the backup
-//! is cancelled when its receiver stalls, or when that log endangers the node.
+//! A thread reads a pinned snapshot of the state. Writers are not blocked, but SQLite's write-ahead log grows until the
+//! read ends, so the backup is cancelled if its receiver stalls or the log grows too large.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -20,16 +20,16 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use crate::format;
 use crate::format::{BackupError, Summary};
 
-/// Backups that a node makes at once.
+/// Maximum number of concurrent backups per node.
 pub const AT_ONCE_MAX: usize = 3;
-/// How long the receiver may take for one part.
+/// Timeout for the receiver to accept one part.
 const STALL_MAX: Duration = Duration::from_secs(60);
-/// How often the limits are checked while the receiver stalls.
+/// Interval between limit checks while the receiver stalls.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// While clients write, the thread rests this many times as long as it has worked, up to [`REST_MAX`] for a part.
+/// While clients are writing, the thread sleeps this multiple of the time it worked, up to [`SLEEP_MAX`] per part.
 const REST_FACTOR: u32 = 2;
 const REST_MAX: Duration = Duration::from_millis(20);
-/// Growth of the write-ahead log from which the thread no longer rests, and at which it gives up.
+/// Write-ahead log growth at which throttling stops, and at which the backup is cancelled.
 const WAL_HURRY_BYTES: u64 = 2 << 30;
 const WAL_BYTES_MAX: u64 = 8 << 30;
 /// Once the write-ahead log has grown by this much, as much must stay free above the reserve.
@@ -47,7 +47,7 @@ pub struct Download {
 /// Starts a backup of everything that this node has applied. The caller writes the audit record.
 ///
 /// # Errors
-/// The node is sealed, or already makes [`AT_ONCE_MAX`] backups.
+/// The node is sealed, or [`CONCURRENT_BACKUPS_MAX`] backups are already running.
 pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
     let turn = Arc::clone(&app.state::<BackupPermits>().0).try_acquire_owned().map_err(|_| {
         Refusal::Unavailable(format!("this node is making {AT_ONCE_MAX} backups already; try again later").into())
@@ -80,10 +80,10 @@ pub fn stream(app: &Arc<App>) -> Result<Download, Refusal> {
 }
 
 impl Download {
-    /// The next bytes of the file, about 1 MiB; `None` when it is complete.
+    /// Returns the next part of the file (about 1 MiB), or `None` when it is complete.
     ///
     /// # Errors
-    /// The backup failed or was cancelled. The bytes so far are no valid backup.
+    /// The backup failed or was cancelled. The bytes returned so far are not a valid backup.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
         if let Some(part) = self.parts.recv().await {
             self.thread.unpark();
@@ -95,18 +95,18 @@ impl Download {
         self.summary.as_ref().map(|_| None).ok_or_else(|| cancelled("it failed earlier").into())
     }
 
-    /// What the backup holds, once it is complete.
+    /// Returns the summary once the backup is complete.
     pub fn summary(&self) -> Option<&Summary> {
         self.summary.as_ref()
     }
 }
 
-/// Sends what was written at each flush, and leaves processor and disk to clients in between.
+/// Writer that sends its buffer on each flush and sleeps in between to leave CPU and disk to clients.
 struct Paced {
     app: Arc<App>,
     sender: mpsc::Sender<Bytes>,
     buffer: Vec<u8>,
-    /// When work on this part began.
+    /// Start of work on the current part.
     since: Instant,
     /// The last applied entry at the previous flush.
     applied: Option<u64>,
@@ -114,11 +114,11 @@ struct Paced {
 }
 
 impl Paced {
-    /// Returns how much the write-ahead log has grown, if the backup may go on.
+    /// Returns the growth of the write-ahead log, or an error if the backup must be cancelled.
     fn check(&self) -> io::Result<u64> {
         let grown = self.app.store.wal_bytes().saturating_sub(self.wal_before);
         if self.app.barrier.is_sealed() {
-            return Err(cancelled("the node was sealed or stops"));
+            return Err(cancelled("the node was sealed or is stopping"));
         }
         if grown > WAL_BYTES_MAX || (grown > MARGIN_BYTES && !self.app.barrier.node().has_room(MARGIN_BYTES)?) {
             return Err(cancelled(&format!(
@@ -135,7 +135,7 @@ impl Write for Paced {
         self.buffer.write(data)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the pause itself is the purpose")]
+    #[expect(clippy::disallowed_methods, reason = "the sleep throttles the backup thread")]
     fn flush(&mut self) -> io::Result<()> {
         let (worked, waiting) = (self.since.elapsed(), Instant::now());
         let mut part = Bytes::copy_from_slice(&self.buffer);
@@ -144,7 +144,7 @@ impl Write for Paced {
             let grown = self.check()?;
             match self.sender.try_send(part) {
                 Ok(()) => break grown,
-                Err(TrySendError::Closed(_)) => return Err(cancelled("its receiver went away")),
+                Err(TrySendError::Closed(_)) => return Err(cancelled("its receiver disconnected")),
                 Err(_) if waiting.elapsed() > STALL_MAX => return Err(cancelled("its receiver stalled")),
                 Err(TrySendError::Full(back)) => part = back,
             }
@@ -163,7 +163,7 @@ fn cancelled(why: &str) -> io::Error {
     io::Error::other(format!("the backup was cancelled: {why}"))
 }
 
-/// Limits how many backups are made at once.
+/// Limits the number of concurrent backups.
 struct BackupPermits(Arc<Semaphore>);
 
 impl NodeState for BackupPermits {

@@ -1,7 +1,6 @@
-//! Where backups are kept: a folder, or a prefix in an S3 bucket. A backup appears there whole or not at all.
+//! Backup destinations: a directory, or a prefix in an S3 bucket. Backups are stored atomically.
 //!
-//! Reading order: `location` (how people name a destination), `name` (file names and retention), this file, `access` (S3
-//! settings). Every call blocks.
+//! `name` defines file names and retention, and `access` reads the S3 settings. All calls block.
 
 mod access;
 mod name;
@@ -20,23 +19,23 @@ pub use self::name::{EXTENSION, Name};
 
 /// The suffix of a file that is still being written.
 const PARTIAL: &str = ".partial";
-/// The write buffer of a file.
+/// Size of the file write buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// A destination that is ready for use.
 pub enum Destination {
-    /// A folder of this machine.
+    /// A local directory.
     Folder(PathBuf),
-    /// A bucket, and the prefix of the keys.
+    /// A bucket and a key prefix.
     S3(Box<Bucket>, String),
 }
 
 impl Destination {
-    /// Reads the credentials of an S3 store, or checks that a folder exists. A missing folder is not created: its volume
-    /// may not be mounted.
+    /// Reads the S3 credentials, or checks that the directory exists. A missing directory is not created, because its
+    /// volume may not be mounted.
     ///
     /// # Errors
-    /// What is missing, and where to set it.
+    /// The directory or a setting is missing; the message says how to fix it.
     pub fn open(location: &Location, settings: &Backup, clock: Arc<dyn Clock>) -> io::Result<Self> {
         match location {
             Location::Folder(folder) if folder.try_exists()? => Ok(Self::Folder(folder.clone())),
@@ -47,10 +46,7 @@ impl Destination {
         }
     }
 
-    /// The finished backups of all clusters with their sizes in bytes, oldest first.
-    ///
-    /// # Errors
-    /// The destination cannot be listed.
+    /// Lists the complete backups of all clusters with their sizes in bytes, oldest first.
     pub fn backups(&self) -> io::Result<Vec<(Name, u64)>> {
         let files = self.files()?;
         let mut backups: Vec<_> = files.iter().filter_map(|(file, bytes)| Some((Name::parse(file)?, *bytes))).collect();
@@ -58,10 +54,10 @@ impl Destination {
         Ok(backups)
     }
 
-    /// Stores what `write` writes as `file`, which is durable when this returns.
+    /// Stores the output of `write` as `file`, which is durable on return.
     ///
     /// # Errors
-    /// That of `write`, or of the destination. No incomplete file has this name afterwards.
+    /// `write` or the destination failed. No incomplete file is left under this name.
     pub fn put<T>(&self, file: &str, write: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
         match self {
             Self::Folder(folder) => put_file(folder, file, write),
@@ -88,10 +84,10 @@ impl Destination {
         }
     }
 
-    /// Removes the files that interrupted scheduled backups of `cluster` left in a folder.
+    /// Removes partial files left in a directory by interrupted scheduled backups of `cluster`.
     ///
     /// # Errors
-    /// The folder cannot be listed or changed.
+    /// The directory cannot be listed or modified.
     pub fn remove_partial(&self, cluster: Id) -> io::Result<()> {
         if let Self::Folder(_) = self {
             for (file, _) in self.files()? {
@@ -103,7 +99,7 @@ impl Destination {
         Ok(())
     }
 
-    /// Name and size of the files whose names begin like those of backups.
+    /// Lists the name and size of each file with the backup name prefix.
     fn files(&self) -> io::Result<Vec<(String, u64)>> {
         match self {
             Self::Folder(folder) => {

@@ -1,4 +1,4 @@
-//! The endpoints that make a backup and report on backups.
+//! Endpoints for creating backups and reporting their status.
 
 pub mod create;
 pub mod status;

@@ -1,8 +1,8 @@
-//! The backup file: a gzipped tar with the encrypted rows of one moment. `docs/reference/backup-format.md` describes it.
+//! The backup file format: a gzipped tar of the encrypted rows at one point in time. See
+//! `docs/reference/backup-format.md`.
 //!
-//! Everything here blocks, and holds one part of the file in memory at a time.
-//! Reading order: `manifest` (what a backup says about itself), `gzip`, `write`, `read` (checks without keys), `unpack` (a
-//! database from a backup, and checks with keys).
+//! `manifest` defines the metadata, `write` and `gzip` produce a file, `read` verifies it without keys, and `unpack`
+//! builds a database and verifies it with keys. All calls block and hold one part of the file in memory at a time.
 
 mod manifest;
 
@@ -28,47 +28,47 @@ pub use self::write::write;
 
 /// The media type of a backup.
 pub const MEDIA_TYPE: &str = "application/gzip";
-/// The header field in which a restore brings keys.
+/// Request header that carries the keys for a restore.
 pub const KEY_HEADER: &str = "keyward-backup-key";
 
-/// The layout of the file that this release writes, and the newest that it reads.
+/// File layout version that this release writes, and the newest it reads.
 const LAYOUT: u32 = 1;
-/// Members of the archive, in this order. The parts of the state follow the manifest.
+/// Archive members, in order. The state parts follow the manifest.
 const MANIFEST: &str = "meta.json";
 const TOTALS: &str = "totals.json";
 const SUMS: &str = "SHA256SUMS";
 const SIGNATURE: &str = "SHA256SUMS.sealed";
 
-/// Why a backup cannot be made or used.
+/// An error creating or reading a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file is something else.
+    /// The file is not a Keyward backup.
     #[error("this is not a backup of Keyward: {0}")]
     Foreign(&'static str),
-    /// The file ends early.
+    /// The file is truncated.
     #[error("the backup is cut off after {0} bytes; copy it again, or use another one")]
     Cut(u64),
-    /// The file is not as it was written.
+    /// The file is corrupt.
     #[error("the backup is damaged: {0}; copy it again, or use another one")]
     Damaged(String),
-    /// A newer release wrote it, in a layout or data format that this one does not know.
+    /// A newer release wrote the file, in an unsupported layout or data format.
     #[error(
         "the backup was made by a newer release (keyward {0}) in a format that this one does not know; use that release"
     )]
     Newer(String),
-    /// The keys open none of its seals. The text names the seals.
+    /// The keys open none of the backup's seals. The text names the seals.
     #[error("the key does not open this backup, which needs {0} of the cluster that made it, as of that time")]
     WrongKey(String),
-    /// The checksums fit, but the cluster did not sign them.
+    /// The checksums match, but the signature does not.
     #[error("the backup was changed after it was made: its signature does not match; use another one")]
     Tampered,
-    /// The state of the node that makes the backup is not what was signed.
+    /// The state of the node being backed up does not match its signed sum.
     #[error("the state of this node is damaged: its rows do not add up to the signed sum; back up another node")]
     Unsound,
     /// The source or the destination failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// A state database failed.
+    /// A state database operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A row cannot be read.
@@ -89,7 +89,7 @@ enum Item {
     Version(u64, VersionBlob),
 }
 
-/// The name of a part. The first has number 1.
+/// Returns the member name of a part. Numbers start at 1.
 fn part_name(number: u64) -> String {
     format!("state/{number:06}")
 }

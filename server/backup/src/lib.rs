@@ -1,4 +1,4 @@
-//! Backups: the file [`mod@format`], how one is made ([`create`], [`schedule`], [`destination`]), and [`restore`].
+//! Backups: the file [`mod@format`], creation ([`create`], [`schedule`], [`destination`]) and [`restore`].
 
 pub mod create;
 pub mod destination;
@@ -10,5 +10,5 @@ pub mod status;
 
 use keyward_core::runtime::job::Job;
 
-/// The jobs of this crate.
+/// Background jobs of this crate.
 pub const JOBS: &[Job] = &[Job { name: "backup", run: |worker, stop| Box::pin(schedule::run(worker, stop)) }];

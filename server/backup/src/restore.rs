@@ -1,4 +1,4 @@
-//! Restores: the whole state (`state`) or some secrets (`secrets`), from a backup that was received and checked (`staging`).
+//! Restores the whole state (`state`) or selected secrets (`secrets`) from an uploaded and verified backup (`staging`).
 
 pub mod staging;
 
@@ -19,7 +19,7 @@ use serde_json::json;
 use self::state::Target;
 use crate::format::{BackupError, KEY_HEADER};
 
-/// The family.
+/// The restore endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.restore",
@@ -65,7 +65,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-/// A restore of this node's whole state.
+/// Base definition for endpoints that restore this node's whole state.
 const STATE: Endpoint = Endpoint {
     runs: Runs::ThisNode,
     told: Told { object: Some("installation"), ..Told::new(EventKind::SysConfig, "restore", "system") },
@@ -80,7 +80,7 @@ async fn resume(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.write_answer(|draft| resumed.put(draft), |()| Ok(Answer::data(&json!({ "was_paused": true })))).await
 }
 
-/// The keys that the request brings for the backup.
+/// Parses the backup keys from the request headers.
 fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {
     let lists = context.request.headers.get_all(KEY_HEADER).iter().map(|list| list.to_str().unwrap_or("?"));
     let keys = lists.flat_map(|list| list.split(',')).map(|key| keyward_cluster::seal_keys::decoded(key.trim()));
@@ -88,7 +88,8 @@ fn keys(context: &Context<'_>) -> Result<Vec<SecretBytes>, Refusal> {
         .map_err(|_| Refusal::malformed("Keyward-Backup-Key takes keys in hex or base64, separated by commas"))
 }
 
-/// Refuses a request without a backup, or with unknown parameters: a misspelt `dry_run` or `revoke_tokens` must not pass.
+/// Rejects a request without a backup or with unknown parameters, so that a misspelt `dry_run` or `revoke_tokens` is
+/// not ignored.
 fn check_request(context: &Context<'_>, known: &[&str]) -> Result<(), Refusal> {
     context.request.upload.as_ref().ok_or(BackupError::Foreign("the request has no body"))?;
     if context.params.names().iter().all(|name| known.contains(&&**name)) {

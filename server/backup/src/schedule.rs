@@ -1,7 +1,7 @@
-//! Scheduled backups. In each period the leader stores one backup, and then removes those that retention no longer keeps.
+//! Scheduled backups. The leader stores one backup per period, then applies retention.
 //!
-//! The replicated status says when a backup is due. A leader may die between storing a backup and noting it, so its successor
-//! first looks at the destination.
+//! The replicated status determines when a backup is due. A leader may crash between storing a backup and recording it,
+//! so its successor checks the destination first.
 
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
@@ -23,13 +23,13 @@ use crate::create;
 use crate::destination::{Destination, Name};
 use crate::status::{BackupStatus, Failure, Taken, period_end};
 
-/// The pause after a failure doubles from the first to the longest one, and never exceeds the interval.
+/// Bounds of the retry backoff, which doubles after each failure and never exceeds the interval.
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
-/// What a backup on the disk of the data leaves free, beside the reserve for writes.
+/// Free space a backup on the data disk must leave, in addition to the write reserve.
 const MARGIN_BYTES: u64 = 256 << 20;
 
-/// Follows the schedule, if there is one, until the server stops.
+/// Runs the schedule, if one is configured, until the server stops.
 pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
     let Some(location) = worker.app.config.backup.destination.clone() else { return };
     let longest = RETRY_MAX.min(Duration::from_secs(worker.app.config.backup.interval_s.into()));
@@ -61,7 +61,7 @@ async fn turn(worker: &Worker, location: &Location) -> Result<bool, Refusal> {
 
     let attempt = Attempt { app: Arc::clone(app), location: location.clone(), term };
     let (name, (sender, receiver)) = (Name::new(now, status.cluster, true), oneshot::channel());
-    // Not on the runtime's pool: a destination that hangs must not delay the stop of the server.
+    // Not on the runtime's pool: a hanging destination must not delay shutdown.
     let thread = std::thread::Builder::new().name("backup-store".into());
     drop(thread.spawn(move || sender.send(attempt.run(name)).ok()));
     let (taken, error) = match receiver.await.unwrap_or_else(|_| Err(io::Error::other("no thread could be started"))) {
@@ -83,11 +83,11 @@ async fn turn(worker: &Worker, location: &Location) -> Result<bool, Refusal> {
     Ok(taken.is_some())
 }
 
-/// The blocking part of a turn.
+/// The blocking part of a scheduled backup.
 struct Attempt {
     app: Arc<App>,
     location: Location,
-    /// The attempt ends with this term. A restore also begins a new one.
+    /// The attempt is aborted when this term ends. A restore also starts a new term.
     term: u64,
 }
 
@@ -109,7 +109,7 @@ impl Attempt {
         let location = format!("{}{name}", self.location);
         tracing::info!(%location, bytes, "a scheduled backup is stored");
         let taken = Taken::new(name.time, bytes, began.elapsed(), Some(location));
-        // Only a backup that this attempt has written is known to be whole.
+        // Only a backup written by this attempt is known to be complete.
         Ok((taken, if existing.is_some() { Ok(()) } else { self.prune(&destination, name, bytes) }))
     }
 
@@ -152,6 +152,6 @@ impl Attempt {
 
     fn check_leader(&self) -> io::Result<()> {
         let leads = self.app.barrier.node().settled_term() == Some(self.term);
-        if leads { Ok(()) } else { Err(io::Error::other("this node no longer leads")) }
+        if leads { Ok(()) } else { Err(io::Error::other("this node is no longer the leader")) }
     }
 }

@@ -1,5 +1,7 @@
-//! The last backup and the last rehearsal. They are replicated, so every node reports the same, and a new leader continues
-//! the schedule. Older releases ignore the row, so it needs no format: a backup before an upgrade leaves the way back open.
+//! Status of the last backup and the last rehearsal.
+//!
+//! The status is replicated, so all nodes report the same and a new leader continues the schedule. Older releases
+//! ignore the row, so it needs no new data format, and a backup before an upgrade does not prevent a downgrade.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -18,21 +20,21 @@ use keyward_state::{Columns, Draft, seal};
 use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 
-/// The row of [`Table::Config`].
+/// Row key in [`Table::Config`].
 const ROW: &[u8] = b"backups";
-/// How far the clock of an earlier leader may have been ahead, in seconds.
+/// Maximum tolerated clock lead of a previous leader, in seconds.
 const AHEAD_MAX_S: i64 = 300;
 
-/// What is known about the backups of a cluster.
+/// Backup status of a cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BackupStatus {
-    /// The cluster that this is about. A restored cluster has another id, and begins without backups.
+    /// Cluster ID. A restored cluster has a new ID and starts with an empty status.
     pub cluster: Id,
-    /// The last backup of the schedule.
+    /// The last scheduled backup.
     pub scheduled: Option<Taken>,
     /// The last backup that was sent to a client.
     pub manual: Option<Taken>,
-    /// Why the last attempt of the schedule failed, if it did.
+    /// Set if the last scheduled attempt failed.
     pub failure: Option<Failure>,
     /// The last rehearsal.
     pub rehearsal: Option<Rehearsal>,
@@ -41,43 +43,43 @@ pub struct BackupStatus {
 /// A finished backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Taken {
-    /// When it began.
+    /// Start time.
     pub time: Timestamp,
-    /// Its size.
+    /// File size.
     pub bytes: u64,
-    /// How long it took.
+    /// Duration.
     pub seconds: f64,
-    /// Its path or URL, if the schedule stored it.
+    /// Path or URL, for a scheduled backup.
     pub location: Option<String>,
 }
 
 /// Failed attempts since the last success.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Failure {
-    /// When the last one ended.
+    /// End time of the last attempt.
     pub time: Timestamp,
-    /// How many there were.
+    /// Number of failed attempts.
     pub attempts: u32,
-    /// The cause of the last one.
+    /// Error of the last attempt.
     pub error: String,
 }
 
 /// The result of `keyward operator rehearse`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Rehearsal {
-    /// When it was reported.
+    /// Time of the report.
     pub time: Timestamp,
     /// The path or URL of the backup.
     pub location: String,
     /// The number of entries that were verified.
     pub entries: u64,
-    /// How long it took.
+    /// Duration.
     pub seconds: f64,
-    /// Why it failed, if it did.
+    /// The error, if the rehearsal failed.
     pub error: Option<String>,
 }
 
-/// A follower tells the leader of a backup that it sent to a client.
+/// Node call by which a follower reports to the leader a backup it sent to a client.
 pub const NOTE: NodeCall = NodeCall {
     path: "/node/backup-taken",
     answer: |worker, _, body| {
@@ -94,7 +96,7 @@ impl Taken {
         Self { time, bytes, seconds: took.as_millis() as f64 / 1000.0, location }
     }
 
-    /// Notes this as the last manual backup. A failure is only logged: backups must work while nothing can be written.
+    /// Records this as the last manual backup. A failure is only logged, because backups must work when writes do not.
     pub async fn note_manual(self, worker: &Worker) {
         let leadership = *worker.app.barrier.node().leadership().borrow();
         let noted = match (leadership.leader, serde_json::to_vec(&self)) {
@@ -104,7 +106,7 @@ impl Taken {
             _ => self.write(worker).await,
         };
         if !noted {
-            tracing::warn!("a backup was sent, but could not be noted for status and metrics");
+            tracing::warn!("a backup was sent, but could not be recorded for status and metrics");
         }
     }
 
@@ -114,7 +116,7 @@ impl Taken {
 }
 
 impl BackupStatus {
-    /// Reads the status, also on a sealed node.
+    /// Reads the status, even on a sealed node.
     ///
     /// # Errors
     /// The state cannot be read.
@@ -136,7 +138,7 @@ impl BackupStatus {
         Ok(draft.put(Table::Config, ROW, Columns::default(), &body)?)
     }
 
-    /// Changes the status in a command of the server's own.
+    /// Changes the status in a server-initiated command.
     ///
     /// # Errors
     /// Those of [`Worker::write`].
@@ -164,13 +166,13 @@ impl BackupStatus {
         Some(self.scheduled.as_ref().filter(counts).map_or(now, |last| period_end(last.time, settings).max(now)))
     }
 
-    /// Whether this node has a schedule, and no node has followed it for two intervals.
+    /// Whether this node has a schedule and no node has stored a scheduled backup for two intervals.
     pub fn is_overdue(&self, app: &App) -> bool {
         let (settings, since) = (&app.config.backup, self.scheduled.as_ref().map_or(app.started, |last| last.time));
         settings.destination.is_some() && app.barrier.now() > since.plus_seconds(2 * i64::from(settings.interval_s))
     }
 
-    /// The failure of the schedule, as long as this node has one.
+    /// Returns the last scheduled failure, if this node still has a schedule.
     pub fn failing(&self, app: &App) -> Option<&Failure> {
         self.failure.as_ref().filter(|_| app.config.backup.destination.is_some())
     }

@@ -1,4 +1,5 @@
-//! The configuration: TOML, one table per concern, unknown keys refused, units in the names.
+//! Server configuration in TOML. Each concern has its own table, unknown keys are rejected, and names include their
+//! unit.
 
 mod location;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -14,54 +15,54 @@ mod settings;
 
 pub use self::backup::Backup;
 
-/// How long a node's certificate is good for, unless the configuration says otherwise.
+/// Default validity of a node certificate, in seconds.
 pub const LEAF_S: i64 = 86_400;
-/// Members that a cluster can have: a majority of more costs more than it gives.
+/// Maximum cluster size. A larger quorum costs more than it gains.
 pub const MEMBERS_MAX: usize = 9;
-/// The longest that a connection may be idle.
+/// Maximum idle timeout of a connection.
 const IDLE_S_MAX: u64 = 86_400;
 
-/// The longest that a grant holds.
+/// Maximum TTL of a grant.
 pub const GRANT_TTL_S_MAX: u32 = 3600;
-/// Most uses of a grant that has a number of them.
+/// Maximum use count of a grant with limited uses.
 pub const GRANT_USES_MAX: u32 = 10_000;
 const AUDIENCE_BYTES_MAX: usize = 128;
 
-/// How long a node's certificate may be good for: time to renew it, and no longer than one wants to wait for its end.
+/// Allowed validity of a node certificate: long enough to renew it, short enough to wait for it to expire.
 const CERTIFICATE_S: std::ops::RangeInclusive<i64> = 10..=604_800;
 
-/// Everything that can be set. Every member has a default, so that an empty file is a whole configuration.
+/// The server configuration. Every field has a default, so an empty file is valid.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// The data folder: state, log, audit, seal, certificates.
+    /// Data directory: state, log, audit, seal, certificates.
     pub data: PathBuf,
-    /// Where to listen.
+    /// The API listener.
     pub listen: Listen,
-    /// What opens the root key.
+    /// The seal that protects the root key.
     pub seal: Seal,
     /// The audit trail.
     pub audit: Audit,
     /// Scheduled backups.
     pub backup: Backup,
-    /// The life of versions.
+    /// Secret version lifecycle.
     pub lifecycle: Lifecycle,
-    /// Bounds.
+    /// Request and connection limits.
     pub limits: Limits,
-    /// What decides about secrets, beside ACL policies.
+    /// Access controls on secrets in addition to ACL policies.
     pub enforcement: Enforcement,
-    /// The node among its peers, and names that clients are told.
+    /// Cluster membership and advertised names.
     pub cluster: Cluster,
 }
 
-/// Where to listen and with which certificate.
+/// Address and TLS settings of the API listener.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Listen {
     /// Address and port of the API.
     #[serde(deserialize_with = "address_from")]
     pub address: SocketAddr,
-    /// TLS, or plain HTTP where that is said.
+    /// TLS mode.
     pub tls: Tls,
     /// PEM file with the certificate chain, for `tls = "files"`.
     pub certificate: Option<PathBuf>,
@@ -71,35 +72,36 @@ pub struct Listen {
     pub names: Vec<String>,
     /// Threads that serve the API; 0 = one per core.
     pub workers: usize,
-    /// Whether the numbers for Prometheus are told without a token, also while sealed.
+    /// Whether Prometheus metrics are served without a token, even while sealed.
     pub open_metrics: bool,
-    /// Whether the TLS handshake asks for a client certificate. It never demands one.
+    /// Whether the TLS handshake requests a client certificate. One is never required.
     pub client_certificates: bool,
 }
 
-/// Which certificate the API shows.
+/// TLS mode of the API listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tls {
-    /// A local CA is made at the first start and issues the certificate.
+    /// A local CA, created at first start, issues the certificate.
     LocalCa,
-    /// A certificate of one's own, from files.
+    /// An operator-provided certificate, read from files.
     Files,
-    /// Plain HTTP. Refused on other than loopback addresses unless it is said a second time with `plain_anywhere`.
+    /// Plain HTTP on a loopback address. Other addresses require `plain_anywhere`.
     Plain,
-    /// Plain HTTP on any address: for a listener behind a proxy that ends TLS.
+    /// Plain HTTP on any address, for use behind a TLS-terminating proxy.
     PlainAnywhere,
 }
 
-/// What opens the root key at start.
+/// Settings of the seal that protects the root key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Seal {
-    /// Which seal a new installation gets.
+    /// Seal kind for a new installation.
     pub kind: SealKind,
-    /// The key file; default `seal/key` in the data folder.
+    /// The key file; defaults to `seal/key` in the data directory.
     pub key_file: Option<PathBuf>,
-    /// Whether this node gives the root key to members that people unseal, when they start, and asks for it itself.
+    /// Whether this node sends the root key to manually unsealed members when they start, and requests it when it
+    /// starts itself.
     pub peer_unseal: bool,
 }
 
@@ -109,9 +111,9 @@ pub struct Seal {
 pub enum SealKind {
     /// A key in a file, read at start: the server unseals itself.
     KeyFile,
-    /// Shares of a key, given by people.
+    /// Key shares entered by operators.
     Shamir,
-    /// A passphrase, given by a person.
+    /// A passphrase entered by an operator.
     Passphrase,
 }
 
@@ -132,9 +134,9 @@ impl SealKind {
 pub struct Audit {
     /// When a record counts as written.
     pub durability: Durability,
-    /// Size at which a segment ends.
+    /// Size at which a segment is rotated.
     pub segment_bytes: u64,
-    /// Where every record goes once more, one a line: a file that only grows, or `stdout`.
+    /// Additional sink for all records, one per line: an append-only file, or `stdout`.
     pub stream: Option<PathBuf>,
 }
 
@@ -148,7 +150,7 @@ pub enum Durability {
     Kernel,
 }
 
-/// The life of versions on the native face.
+/// Secret version lifecycle in the native API.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Lifecycle {
@@ -156,7 +158,7 @@ pub struct Lifecycle {
     pub retention_min_s: u32,
 }
 
-/// Bounds, each with its unit.
+/// Request and connection limits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
@@ -164,74 +166,75 @@ pub struct Limits {
     pub body_bytes_max: usize,
     /// Largest header block.
     pub header_bytes_max: usize,
-    /// Connections at once; more are closed when they come.
+    /// Maximum concurrent connections; further ones are closed on accept.
     pub connections_max: usize,
-    /// Time for a request's header block to arrive, from its first byte on; of the first one of a connection from the moment
-    /// on in which that is there.
+    /// Timeout for a request's header block, from its first byte. For the first request on a connection, from when the
+    /// connection is established.
     pub header_timeout_s: u64,
-    /// How long an HTTP/1.1 connection may wait for its next request. With HTTP/2 pings decide.
+    /// Time an HTTP/1.1 connection may wait for its next request. HTTP/2 uses pings instead.
     pub idle_timeout_s: u64,
-    /// Time for a request's body to arrive.
+    /// Timeout for receiving a request body.
     pub body_timeout_s: u64,
-    /// Texts in a JSON body, names of members included.
+    /// Maximum number of strings in a JSON body, including object keys.
     pub body_strings_max: u64,
-    /// Requests per second from one source address, over which they get 429; 0 = no limit.
+    /// Requests per second per source address, above which the response is 429; 0 = no limit.
     pub source_rate_per_s: u32,
-    /// How many requests one source may send at once before it is held to the rate; 0 = as many as the rate per second.
+    /// Burst size per source address; 0 = same as the rate per second.
     pub source_burst: u32,
 }
 
-/// What decides about secrets, beside ACL policies.
+/// Access controls on secrets in addition to ACL policies.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Enforcement {
-    /// Whether the guards refuse that ask for a second factor, a bound sender or a ticket. Without it they are only counted.
+    /// Whether guards that require a second factor, a bound sender or a ticket reject requests. Otherwise violations
+    /// are only counted.
     pub strict: bool,
-    /// The mounts whose secrets may be used. Without a list that is every mount; an empty one allows none.
+    /// Mounts whose secrets may be used. Unset allows every mount; an empty list allows none.
     pub tenant_allowed_mounts: Option<Vec<String>>,
-    /// Seconds that a grant holds, where its request does not say.
+    /// Default TTL of a grant, in seconds.
     pub grant_ttl_default: u32,
-    /// How often a grant can be used, where its request does not say.
+    /// Default use count of a grant.
     pub grant_max_uses_default: u32,
-    /// The URLs under which clients reach the API, for proofs of a sender's key, which name one. Without a list these are the
-    /// names in the certificate and `cluster.api_address`.
+    /// Public URLs of the API, checked against the URL in a sender's proof of possession. Defaults to the names in the
+    /// certificate and `cluster.api_address`.
     pub public_base_urls: Vec<String>,
-    /// The audience of grants. A grant is good in a cluster with the same one.
+    /// Audience of grants. A grant is valid in a cluster with the same audience.
     pub secrets_audience: String,
-    /// The folder below which mounts of type `yaml` have their files. Without one there are no such mounts.
+    /// Base directory for mounts of type `yaml`. If unset, such mounts are unavailable.
     pub yaml_vault_path: Option<PathBuf>,
-    /// The folder below which mounts of type `file` have theirs.
+    /// Base directory for mounts of type `file`.
     pub file_mount_path: Option<PathBuf>,
 }
 
-/// The node among its peers, and names that clients are told.
+/// Cluster membership and advertised names.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
     /// Shown as `cluster_name`.
     pub name: String,
-    /// What people call this node; default the host's name.
+    /// Display name of this node; defaults to the host name.
     pub node_name: Option<String>,
-    /// Where other nodes are listened for; default the address of the API with the next port. Nothing listens there as
-    /// long as the node is alone and no join token was made.
+    /// Listen address for other nodes; defaults to the API address with the next port. Not bound while the node is
+    /// alone and no join token has been created.
     #[serde(deserialize_with = "maybe_address_from")]
     pub listen: Option<SocketAddr>,
-    /// Host and port under which other nodes reach this one; default where it listens.
+    /// Host and port at which other nodes reach this one; defaults to the listen address.
     pub advertise: Option<String>,
-    /// URL under which clients and other nodes reach the API of this one; default where it listens.
+    /// URL at which clients and other nodes reach this node's API; defaults to the listen address.
     pub api_address: Option<String>,
-    /// Host and node port of all nodes that become one cluster by themselves, with this one's `advertise` among them.
+    /// Host and node port of all nodes that form a cluster automatically, including this node's `advertise`.
     pub peers: Vec<String>,
-    /// The file with the secret by which `peers` know each other.
+    /// File with the shared secret by which `peers` authenticate each other.
     pub secret_file: Option<PathBuf>,
-    /// How long a node that joined must have kept up before it votes.
+    /// Time a new node must stay caught up before it becomes a voter.
     pub settle_s: u64,
-    /// How long a node that was let in may take to come up; after that it is a member no more.
+    /// Time an admitted node has to come online before it is removed.
     pub arrive_s: u64,
-    /// How old a stale answer may be at most, whatever the request takes. A token that was revoked meanwhile still reads at
-    /// a node that is cut off for so long.
+    /// Maximum age of a stale read, regardless of what the request allows. A partitioned node accepts a revoked token
+    /// for reads for up to this long.
     pub stale_max_s: u64,
-    /// How long a node's certificate is good for. It is renewed at two thirds of that.
+    /// Validity of a node certificate. It is renewed after two thirds of that time.
     pub certificate_s: i64,
 }
 
@@ -333,13 +336,13 @@ impl Default for Cluster {
     }
 }
 
-/// Why a configuration is not taken.
+/// An invalid configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The text is not TOML, or has a name or value that does not fit. Says the line.
+    /// The text is not valid TOML, or has an invalid key or value. The message includes the line.
     #[error("{0}")]
     Text(String),
-    /// The values do not go together. The text begins with the full name of the setting that has to change.
+    /// The values are invalid or inconsistent. The message starts with the full name of the setting to change.
     #[error("{0}")]
     Value(String),
 }
@@ -348,13 +351,14 @@ impl Config {
     /// Reads a configuration and checks it.
     ///
     /// # Errors
-    /// [`ConfigError`] with the place and what to do.
+    /// [`ConfigError`] with the location and a suggested fix.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let table = DeTable::parse(text).map_err(|error| ConfigError::Text(settings::not_toml(text, &error)))?;
         let mut config: Self =
             toml::from_str(text).map_err(|error| ConfigError::Text(settings::explain(text, &table, &error)))?;
         if settings::line_of(text, &table, "limits.idle_timeout_s").is_none() {
-            // Once this one setting was for both: who raised it did so for a load balancer that keeps its connections.
+            // `header_timeout_s` used to cover idle connections too. Operators raised it for load balancers that hold
+            // connections open.
             let limits = &mut config.limits;
             limits.idle_timeout_s = limits.idle_timeout_s.max(limits.header_timeout_s).min(IDLE_S_MAX);
         }
@@ -366,16 +370,16 @@ impl Config {
         Ok(config)
     }
 
-    /// Checks what the types alone do not.
+    /// Validates constraints that the types do not express.
     ///
     /// # Errors
-    /// [`ConfigError::Value`] with what to do.
+    /// [`ConfigError::Value`] with a suggested fix.
     pub fn check(&self) -> Result<(), ConfigError> {
         let wrong = |text: String| Err(ConfigError::Value(text));
         if self.listen.tls == Tls::Plain && !self.listen.address.ip().is_loopback() {
             return wrong(format!(
-                "listen.tls = \"plain\" on {}: everybody on the way can read secrets and tokens\n\
-                 use \"local_ca\" or \"files\", or \"plain_anywhere\" if a proxy in front ends TLS",
+                "listen.tls = \"plain\" on {}: anyone on the network path can read secrets and tokens\n\
+                 use \"local_ca\" or \"files\", or \"plain_anywhere\" if a proxy terminates TLS",
                 self.listen.address
             ));
         }
@@ -454,7 +458,7 @@ impl Cluster {
             }
         }
         match (self.peers.is_empty(), &self.secret_file) {
-            (false, None) => Err("cluster.peers needs cluster.secret_file, by which the nodes know each other".into()),
+            (false, None) => Err("cluster.peers needs cluster.secret_file, which the nodes use to authenticate each other".into()),
             (true, Some(_)) => Err("cluster.secret_file needs cluster.peers, the list of all nodes".into()),
             _ => Ok(()),
         }
@@ -497,11 +501,10 @@ impl Enforcement {
     }
 }
 
-/// An address and port; a name is looked up. Where it has addresses of both kinds, this is one of IPv4: clients look for
-/// `localhost` there.
+/// Parses an address and port, resolving host names. Prefers IPv4, where clients expect `localhost`.
 ///
 /// # Errors
-/// It is none, or the name is not known.
+/// The text is invalid, or the name does not resolve.
 pub fn address(text: &str) -> Result<SocketAddr, String> {
     let found = text.to_socket_addrs();
     let found: Vec<_> =
@@ -533,13 +536,13 @@ pub fn is_host_and_port(text: &str) -> bool {
     host_is_one && port.parse::<u16>().is_ok_and(|port| port != 0)
 }
 
-/// Whether a host with a port is one that every machine takes for itself.
+/// Whether the host of a `host:port` is a loopback address or `localhost`.
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Whether a node can be called so: 1 to 64 letters, digits, dots, dashes and underscores.
+/// Whether `text` is a valid node name: 1 to 64 letters, digits, dots, dashes and underscores.
 pub fn is_node_name(text: &str) -> bool {
     (1..=64).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
 }
@@ -554,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_knows_one_timeout_for_heads_and_idle_connections_holds_on() {
+    fn idle_timeout_defaults_to_raised_header_timeout() {
         let idle = |text: &str| Config::parse(text).unwrap().limits.idle_timeout_s;
         for (limits, idle_s) in [
             ("", 300),
@@ -568,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_and_unfit_values_are_refused() {
+    fn rejects_unknown_keys_and_invalid_values() {
         for (text, why) in [
             ("dta = \"x\"", "no setting `dta`"),
             ("[listen]\naddress = \"0.0.0.0:8200\"\ntls = \"plain\"", "plain_anywhere"),
@@ -604,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_reads_back() {
+    fn config_round_trips() {
         let text = toml::to_string(&Config::default()).unwrap();
         assert_eq!(Config::parse(&text).unwrap(), Config::default());
     }

@@ -1,28 +1,28 @@
-//! Files of the server: its own, which only its user may read and which are whole or not there, and text that people saved.
+//! File helpers: atomic writes of owner-only files, and reading operator-edited text.
 
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// Makes a folder and its parents, with mode 0700 where they are missing.
+/// Creates a directory and any missing parents with mode 0700.
 ///
 /// # Errors
-/// It cannot be made.
+/// The directory cannot be created.
 pub fn make_folder(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Puts `content` at `path`, mode 0600, durable when this comes back. Whatever goes wrong, and whenever the power is cut,
-/// the file holds all of the old content or all of the new.
+/// Atomically and durably replaces `path` with `content`, mode 0600. After any failure or power loss, the file has
+/// either the old or the new content.
 ///
 /// # Errors
-/// It cannot be written; the old content is in place.
+/// The file cannot be written; the old content is unchanged.
 pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     let fresh = beside(path);
     match fs::remove_file(&fresh) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {} // an earlier try was cut off
+        _ => {} // left by an interrupted write
     }
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&fresh)?;
     file.write_all(content)?;
@@ -32,11 +32,10 @@ pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::File::open(folder)?.sync_all()
 }
 
-/// Reads text as editors save it: in UTF-8 with or without a byte-order mark, or in UTF-16 with one, which is what Windows
-/// calls Unicode.
+/// Reads a text file in UTF-8 with or without a byte-order mark, or in UTF-16 with one ("Unicode" on Windows).
 ///
 /// # Errors
-/// It cannot be read, or is in another encoding; the message names the line.
+/// The file cannot be read, or has another encoding; the message names the line.
 pub fn read_text(path: &Path) -> io::Result<String> {
     decode(fs::read(path)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }
@@ -62,8 +61,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "begins as UTF-16 and is not: save the file in UTF-8".into())
 }
 
-/// What to tell the operator of a file with a secret that others may read, or put another one in the place of; `None` if its
-/// permissions are fine. Its group may read it: that is how a service gets a key that another user keeps.
+/// Returns a warning if other users can read or modify a secret file. Group read access is allowed, because that is how
+/// a service reads a key owned by another user.
 pub fn open_to_others(path: &Path) -> Option<String> {
     const OTHERS_READ: u32 = 0o004;
     const OTHERS_WRITE: u32 = 0o022;
@@ -81,9 +80,9 @@ pub fn open_to_others(path: &Path) -> Option<String> {
 /// The space of a file system, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
-    /// What an unprivileged user can still write.
+    /// Space available to an unprivileged user.
     pub free: u64,
-    /// The whole.
+    /// Total size.
     pub size: u64,
 }
 
@@ -99,7 +98,7 @@ pub fn space(path: &Path) -> io::Result<Space> {
     })
 }
 
-/// Where the new content is until it is whole.
+/// Returns the temporary path used for an atomic write.
 fn beside(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
@@ -113,24 +112,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_old_content_stays_until_the_new_is_whole() {
+    fn write_private_is_atomic() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         write_private(&path, b"old").unwrap();
-        // What a power cut left of an earlier try is no obstacle.
+        // A temporary file left by a power loss is ignored.
         fs::write(folder.path().join("key.new"), "half").unwrap();
         write_private(&path, b"new").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
-        // Something that cannot be replaced stands in the way: the content is untouched.
+        // If the temporary file cannot be created, the content is unchanged.
         fs::create_dir(folder.path().join("key.new")).unwrap();
         assert!(write_private(&path, b"lost").is_err());
         assert_eq!(fs::read(&path).unwrap(), b"new");
     }
 
     #[test]
-    fn text_is_read_as_editors_save_it() {
+    fn decodes_utf8_and_utf16() {
         let utf16 = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
             let text = "schlüssel\r\n".encode_utf16().flat_map(bytes);
             mark.into_iter().chain(text).collect::<Vec<u8>>()
@@ -148,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_others_may_read_or_change_is_told() {
+    fn warns_about_insecure_permissions() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         fs::write(&path, "").unwrap();
@@ -167,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_the_owners_alone() {
+    fn directories_are_owner_only() {
         let folder = tempfile::tempdir().unwrap();
         let inner = folder.path().join("a").join("b");
         make_folder(&inner).unwrap();

@@ -1,4 +1,4 @@
-//! Who this node is: drawn at random once per data folder, never chosen, never reused.
+//! Node identity: generated randomly once per data directory, never configured or reused.
 
 use std::fs;
 use std::io;
@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 use crate::config::is_node_name;
 use crate::files::{read_text, write_private};
 
-/// The node's identity, from `identity.json` in its data folder.
+/// The node's identity, from `identity.json` in its data directory.
 #[derive(Debug)]
 pub struct Identity {
     /// The node's id.
     pub node: Id,
-    /// Grows when the node is joined anew over an old folder; part of the name of its audit stream.
+    /// Incremented when the node rejoins with an existing directory. Part of its audit stream's name.
     pub incarnation: u64,
     /// Signs the checkpoints of its audit stream.
     pub audit_key: AuditKey,
 }
 
-/// An identity that was drawn and is not kept yet.
+/// A generated identity that may not be stored yet.
 #[derive(Debug)]
 pub struct Drafted {
     node: Id,
@@ -40,28 +40,28 @@ struct File {
     audit_key: String,
 }
 
-/// Why there is no identity.
+/// An error loading or storing the identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file is not what this version writes.
+    /// The file is corrupt or has an unsupported format.
     #[error(
         "{path}: {why}\nit says who this node is and cannot be made up: restore it from a backup, or start with an empty data folder"
     )]
     Damaged {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
-    /// There is data but no identity.
+    /// The data directory has data but no identity.
     #[error(
         "{0} holds a log or a state database but no identity.json: it was lost, or this is not a data folder of Keyward\nrestore the file, or start with an empty data folder"
     )]
@@ -69,7 +69,7 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// Reads the identity, or draws one for an empty folder.
+    /// Reads the identity, or generates one for an empty directory.
     ///
     /// # Errors
     /// [`IdentityError`].
@@ -87,12 +87,12 @@ impl Identity {
         }
     }
 
-    /// The id that Raft knows the node by.
+    /// The node's Raft ID.
     pub fn raft_id(&self) -> u64 {
         raft_id(self.node)
     }
 
-    /// Draws an identity that is not kept yet.
+    /// Generates an identity without storing it.
     pub fn draft(entropy: &dyn Entropy) -> Drafted {
         let mut seed = Secret::new([0u8; 32]);
         entropy.fill(seed.expose_mut());
@@ -110,7 +110,7 @@ impl Identity {
     }
 }
 
-/// The id that Raft knows a node by.
+/// Derives the Raft ID from a node ID.
 pub fn raft_id(node: Id) -> u64 {
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&node.0[..8]);
@@ -118,12 +118,12 @@ pub fn raft_id(node: Id) -> u64 {
 }
 
 impl Drafted {
-    /// One that was drawn before, and asked with.
+    /// Rebuilds the identity used in an earlier join request.
     pub fn resume(node: Id, seed: Secret<[u8; 32]>) -> Self {
         Self { node, seed }
     }
 
-    /// The one that a data folder has already.
+    /// Reads the existing identity of a data directory.
     ///
     /// # Errors
     /// [`IdentityError`].
@@ -133,7 +133,7 @@ impl Drafted {
         Self::decode(&path, &bytes).map(|(drafted, _)| drafted)
     }
 
-    /// With its incarnation.
+    /// Decodes the identity and its incarnation.
     fn decode(path: &Path, bytes: &[u8]) -> Result<(Self, u64), IdentityError> {
         let damaged = |why: String| IdentityError::Damaged { path: path.to_owned(), why };
         let file: File = serde_json::from_slice(bytes).map_err(|error| damaged(error.to_string()))?;
@@ -149,7 +149,7 @@ impl Drafted {
         Ok((Self { node, seed }, file.incarnation))
     }
 
-    /// What its audit key is made of.
+    /// The seed of the audit key.
     pub fn seed(&self) -> &Secret<[u8; 32]> {
         &self.seed
     }
@@ -159,12 +159,12 @@ impl Drafted {
         self.node
     }
 
-    /// The id that Raft will know it by.
+    /// The node's future Raft ID.
     pub fn number(&self) -> u64 {
         raft_id(self.node)
     }
 
-    /// Keeps it in a data folder.
+    /// Stores the identity in a data directory.
     ///
     /// # Errors
     /// [`IdentityError::File`].
@@ -185,12 +185,12 @@ impl Drafted {
     }
 }
 
-/// What people called the node at its last start; `None` for one that starts for the first time.
+/// Returns the node's name at its last start, or `None` on the first start.
 pub fn last_name(folder: &Path) -> Option<String> {
     read_text(&folder.join(NAME)).ok().map(|name| name.trim().to_owned()).filter(|name| is_node_name(name))
 }
 
-/// Keeps what people call the node: it is called so at the next start, too, unless that says otherwise.
+/// Stores the node's name as the default for the next start.
 ///
 /// # Errors
 /// [`IdentityError::File`].
@@ -199,11 +199,11 @@ pub fn keep_name(folder: &Path, name: &str) -> Result<(), IdentityError> {
     write_private(&path, format!("{name}\n").as_bytes()).map_err(|source| IdentityError::File { path, source })
 }
 
-/// The incarnation of a node that was never set up before.
+/// The incarnation of a new node.
 pub const FIRST_INCARNATION: u64 = 1;
-/// The file's name.
+/// Name of the identity file.
 const FILE: &str = "identity.json";
-/// The file with the node's name: text, not a part of its identity.
+/// Text file with the node's name, which is not part of its identity.
 const NAME: &str = "name";
 
 #[cfg(test)]
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drawn_once_and_read_again() {
+    fn identity_is_generated_once() {
         let folder = tempfile::tempdir().unwrap();
         let first = Identity::of_folder(folder.path(), &SeededEntropy::new(1)).unwrap();
         let again = Identity::of_folder(folder.path(), &SeededEntropy::new(2)).unwrap();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_identity_is_not_made_up() {
+    fn missing_identity_is_not_regenerated() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join("log")).unwrap();
         let error = Identity::of_folder(folder.path(), &SeededEntropy::new(1)).unwrap_err();
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_identity_is_named() {
+    fn corrupt_identity_error_names_file() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("identity.json"), "{").unwrap();
         let error = Identity::of_folder(folder.path(), &SeededEntropy::new(1)).unwrap_err();

@@ -10,34 +10,34 @@ use keyward_model::{Entropy, Secret};
 use crate::config::Config;
 use crate::files::{self, write_private};
 
-/// Why there is no key.
+/// An error reading or creating the key file.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
     /// The file cannot be read.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
-    /// It cannot be made, or holds something else; with what to do.
+    /// The file cannot be created or is invalid. The message suggests a fix.
     #[error("{0}")]
     Seal(String),
 }
 
-/// The key of the key-file seal: read, or drawn and written where there is none yet.
+/// Reads the key of the key-file seal, generating and writing one if there is none.
 ///
 /// # Errors
-/// The file cannot be read or written, or holds something else.
+/// The file cannot be read or written, or is invalid.
 pub fn ensure(config: &Config, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
     ensure_as(config, None, entropy)
 }
 
-/// As [`ensure`]. A missing file gets the key `wanted`, if there is one.
+/// Like [`ensure`], but a missing file is created with the key `wanted`, if given.
 ///
 /// # Errors
-/// As [`ensure`].
+/// Same as [`ensure`].
 pub fn ensure_as(
     config: &Config,
     wanted: Option<&Secret<[u8; 32]>>,
@@ -56,11 +56,11 @@ pub fn ensure_as(
     }
 }
 
-/// Puts a new key at `path`. The `old` one is first saved beside it: it opens the node until the new one is enrolled, and older
-/// backups afterwards.
+/// Generates a new key at `path`. The `old` key is first saved next to it: it unseals the node until the new one is
+/// enrolled, and opens older backups afterwards.
 ///
 /// # Errors
-/// A file cannot be written; the old key is in place.
+/// A file cannot be written; the old key is unchanged.
 pub fn replace(path: &Path, old: &Secret<[u8; 32]>, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, KeyFileError> {
     if replaced(path).is_none_or(|saved| saved.expose() != old.expose()) {
         write(&old_path(path, last_old(path).saturating_add(1)), old)?;
@@ -103,15 +103,15 @@ fn write(path: &Path, key: &Secret<[u8; 32]>) -> Result<(), KeyFileError> {
     })
 }
 
-/// The key in a file; `None` if there is no file.
+/// Reads the key, or returns `None` if the file does not exist.
 ///
 /// # Errors
-/// It cannot be read, or holds something else.
+/// The file cannot be read or is invalid.
 pub fn read(path: &Path) -> Result<Option<Secret<[u8; 32]>>, KeyFileError> {
     let text = match files::read_text(path) {
         Ok(text) => Secret::new(text),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        // Bytes, say, as they came from a generator.
+        // For example, raw bytes from a random generator.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(no_key(path)),
         Err(source) => return Err(KeyFileError::File { path: path.to_owned(), source }),
     };

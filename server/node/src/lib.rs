@@ -1,4 +1,4 @@
-//! What one server process has of its own: configuration, files, node identity, TLS, connection limits and logging.
+//! Node-local parts of the server: configuration, files, node identity, TLS, connection limits and logging.
 
 pub mod build;
 pub mod config;

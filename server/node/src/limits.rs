@@ -1,4 +1,4 @@
-//! Limits that hold before anything is parsed: connections at once, requests per source, and bodies in memory.
+//! Limits enforced before parsing: concurrent connections, request rate per source, and memory for request bodies.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -16,28 +16,27 @@ use tokio::task::AbortHandle;
 use crate::config::Limits;
 use crate::metrics::Count;
 
-/// How many requests pass before forgotten sources are dropped from the table.
+/// Number of requests between sweeps of idle sources from the rate limiter.
 const SWEEP_EVERY: u64 = 1 << 16;
 
-/// KiB of request bodies in memory at once, of all requests together.
+/// Total memory for request bodies, in KiB.
 pub const BODIES_KIB_MAX: usize = 512 << 10;
 
-/// Of those, what stays free for others when a connection without a valid token sends a body. WHY: nobody can hold up the
-/// writes of others by bodies that never end.
+/// Share of that memory reserved for authenticated connections, so that unauthenticated clients cannot block writes
+/// with endless bodies.
 const BODIES_KIB_KEPT: usize = BODIES_KIB_MAX / 2;
 
-/// Bytes of a body that is not counted, since the request's header may be longer. WHY: nobody can hold up logins and unsealing
-/// either.
+/// Bodies up to this size are not counted, as the headers may be larger anyway. This keeps logins and unsealing from
+/// being blocked.
 const SMALL_BYTES: usize = 4096;
 
-/// Descriptors that connections of clients leave for the log, the state, the audit and other nodes; half of all, where there
-/// are fewer than twice as many.
+/// File descriptors reserved for the log, state, audit and other nodes. At most half of the limit is reserved.
 const DESCRIPTORS_KEPT: u64 = 2048;
 
-/// Connections that may be on their way out beside as many as there may be.
+/// Maximum number of evicted connections that may still be closing, on top of the connection limit.
 const LEAVING_MAX: usize = 64;
 
-/// The gate in front of everything.
+/// Enforces the connection, rate and body memory limits.
 pub struct Gate {
     bodies: Arc<Semaphore>,
     seats: Arc<Seats>,
@@ -45,27 +44,27 @@ pub struct Gate {
     rate: Option<DefaultKeyedRateLimiter<IpAddr>>,
     clock: DefaultClock,
     passed: AtomicU64,
-    /// What was turned away.
+    /// Rejection counters.
     pub refused: Refused,
 }
 
-/// What the limits turned away, each since the start.
+/// Rejections by each limit since startup.
 #[derive(Debug, Default)]
 pub struct Refused {
-    /// Connections closed because there were as many as may be.
+    /// Connections closed at the connection limit.
     pub connections: Count,
-    /// Requests of a source that was over its rate.
+    /// Requests over their source's rate limit.
     pub rate: Count,
-    /// Requests for whose body there was no room.
+    /// Requests rejected for lack of body memory.
     pub bodies: Count,
 }
 
-/// The connections at once.
+/// Tracks open connections.
 #[derive(Debug, Default)]
 struct Seats {
     taken: AtomicUsize,
     begun: AtomicU64,
-    /// Those that have not shown a valid token, by their numbers.
+    /// Connections that have not presented a valid token, by sequence number.
     strangers: Mutex<BTreeMap<u64, AbortHandle>>,
 }
 
@@ -75,7 +74,7 @@ impl Seats {
     }
 }
 
-/// One of the connections at once. Dropped with the connection.
+/// Permit for one connection. Dropped with the connection.
 #[derive(Debug)]
 pub struct Seat {
     seats: Arc<Seats>,
@@ -84,13 +83,13 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// The connection is served by `task`, which may be ended when others need its seat.
+    /// Registers the `task` serving the connection, which may be aborted to free the permit.
     pub fn lend(&self, task: AbortHandle) {
         self.seats.strangers().insert(self.number, task);
     }
 
-    /// The connection keeps its seat if `has_token` says that it showed a valid token. Asked until it did.
-    /// Gives whether it is kept.
+    /// Exempts the connection from eviction once `has_token` reports a valid token; it is not called after that.
+    /// Returns whether the connection is exempt.
     pub fn keep_if(&self, has_token: impl FnOnce() -> bool) -> bool {
         if !self.is_known.get() && has_token() {
             self.is_known.set(true);
@@ -100,7 +99,7 @@ impl Seat {
     }
 }
 
-/// The part of the memory for bodies that one body takes. Dropped with the body.
+/// Memory reserved for one request body. Dropped with the body.
 #[derive(Debug)]
 pub struct Room {
     bodies: Arc<Semaphore>,
@@ -109,8 +108,8 @@ pub struct Room {
 }
 
 impl Room {
-    /// Takes what a body of `bytes` needs, in whole KiB, beyond what was taken before; nothing for a small one. False if there is
-    /// not that much.
+    /// Grows the reservation to cover `bytes`, in whole KiB. Small bodies are not counted. Returns false if too little
+    /// memory is available.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         let taken = self.taken.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let more = bytes.div_ceil(1024).saturating_sub(taken);
@@ -131,8 +130,8 @@ impl Room {
     }
 }
 
-/// Asks the system for all descriptors that this process may have. Gives how many connections there may be at once: `wanted`,
-/// or as many as leave enough descriptors for the rest. WHY: without one the log cannot go on, which ends the process.
+/// Raises the open file limit to its maximum and returns the connection limit: `wanted`, or fewer to leave enough
+/// descriptors. If they run out, the Raft log fails and the process exits.
 pub fn make_room(wanted: usize) -> usize {
     let given = getrlimit(Resource::Nofile);
     let all = Rlimit { current: given.maximum, ..given };
@@ -153,7 +152,7 @@ fn seats(descriptors: u64, wanted: usize) -> usize {
 }
 
 impl Gate {
-    /// A gate with these limits.
+    /// Creates a limiter.
     pub fn new(limits: &Limits) -> Self {
         let rate = NonZeroU32::new(limits.source_rate_per_s).map(|rate| {
             let burst = NonZeroU32::new(limits.source_burst).unwrap_or(rate);
@@ -170,8 +169,8 @@ impl Gate {
         }
     }
 
-    /// A seat for one more connection, if there is one. If all are taken, the connection is closed that has gone longest
-    /// without a valid token. WHY: whoever has none could hold all seats, and lock out those who have one.
+    /// Acquires a permit for a new connection. At the limit, evicts the oldest connection without a valid token, so
+    /// that unauthenticated clients cannot lock out authenticated ones.
     pub fn seat(&self) -> Option<Seat> {
         let taken = self.seats.taken.fetch_add(1, Ordering::Relaxed);
         let number = self.seats.begun.fetch_add(1, Ordering::Relaxed);
@@ -186,24 +185,25 @@ impl Gate {
         }
         let (_, stranger) = self.seats.strangers().pop_first()?;
         stranger.abort();
-        // It still has its descriptor until its thread comes to it.
+        // The evicted connection holds its descriptor until its thread drops it.
         (taken < self.connections_max + (self.connections_max / 8).clamp(1, LEAVING_MAX)).then_some(seat)
     }
 
-    /// Connections at once, now.
+    /// Number of open connections.
     pub fn connections(&self) -> usize {
         self.seats.taken.load(Ordering::Relaxed)
     }
 
-    /// Room for one body, nothing taken yet. `is_known` tells whether its connection has shown a valid token.
+    /// Returns an empty reservation for one body. `is_authenticated` is whether its connection has presented a valid
+    /// token.
     pub fn room(&self, is_known: bool) -> Room {
         Room { bodies: Arc::clone(&self.bodies), is_known, taken: None }
     }
 
-    /// Lets one request of `source` pass.
+    /// Checks one request against the rate limit of `source`.
     ///
     /// # Errors
-    /// Whole seconds to wait, at least 1, if the source is over its rate.
+    /// The number of seconds to wait, at least 1, if the limit is exceeded.
     pub fn pass(&self, source: IpAddr) -> Result<(), u64> {
         let Some(rate) = &self.rate else { return Ok(()) };
         if self.passed.fetch_add(1, Ordering::Relaxed) % SWEEP_EVERY == SWEEP_EVERY - 1 {
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seats_come_back() {
+    fn permits_are_released_on_drop() {
         let gate = Gate::new(&Limits { connections_max: 1, ..Limits::default() });
         let first = gate.seat();
         assert!(first.is_some());
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_showed_no_token_makes_room() {
+    async fn evicts_oldest_unauthenticated_connection() {
         let gate = Gate::new(&Limits { connections_max: 3, ..Limits::default() });
         let sit = || {
             let seat = gate.seat()?;
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_share_what_there_is() {
+    fn bodies_share_memory_limit() {
         let gate = Gate::new(&Limits::default());
         let (mut a, mut b) = (gate.room(true), gate.room(true));
         assert!(a.grow_to(1) && a.grow_to(SMALL_BYTES + 1) && a.grow_to((BODIES_KIB_MAX - 8) << 10));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_without_a_token_leave_room_for_others() {
+    fn unauthenticated_bodies_cannot_use_reserve() {
         let gate = Gate::new(&Limits::default());
         let rooms = std::iter::repeat_with(|| gate.room(false));
         let large: Vec<_> = rooms.map_while(|mut room| room.grow_to(32 << 20).then_some(room)).collect();
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn one_source_does_not_use_up_anothers_rate() {
+    fn rate_limit_is_per_source() {
         let gate = Gate::new(&Limits { source_rate_per_s: 1, source_burst: 2, ..Limits::default() });
         let (a, b) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
         assert_eq!(gate.pass(a), Ok(()));

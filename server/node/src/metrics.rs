@@ -1,54 +1,54 @@
-//! What is counted while requests are served, for whoever watches the node.
+//! Counters updated while serving requests.
 //!
-//! Workers share these: counting is one relaxed addition. What the node knows anyhow is not counted but looked at, when
-//! somebody asks (`api::metrics`).
+//! Workers share them, and an increment is one relaxed atomic addition. Values the node already has are read at scrape
+//! time instead (`api::metrics`).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How often something happened since the start.
+/// A counter of events since startup.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
-/// Requests on their way between nodes, and reads that had to ask how far the others are.
+/// Counters for request forwarding and linearizable reads.
 #[derive(Debug, Default)]
 pub struct Traffic {
-    /// Requests that were handed to the leader, over a link.
+    /// Requests forwarded to the leader.
     pub passed_on: Count,
-    /// Requests that other nodes handed to this one.
+    /// Requests forwarded to this node by others.
     pub taken: Count,
-    /// Links to the leader that could not be made, and requests on one that got no answer.
+    /// Failed connections to the leader, and forwarded requests without a response.
     pub link_failures: Count,
-    /// Requests that waited until the state here held everything acknowledged before.
+    /// Requests that waited for the local state to include all acknowledged writes.
     pub read_points: Count,
-    /// Those of them that waited in vain.
+    /// Requests for which that wait failed.
     pub read_points_missed: Count,
 }
 
-/// What rules said, where there are any.
+/// Counters for rule decisions.
 #[derive(Debug, Default)]
 pub struct Decisions {
-    /// Requests that a rule forbade.
+    /// Requests denied by a rule.
     pub forbidden: Count,
-    /// Those of them for which a rule could not be evaluated.
+    /// Denied requests for which a rule could not be evaluated.
     pub failed: Count,
-    /// Guards that would have refused a request in strict mode.
+    /// Guards that would have denied a request in strict mode.
     pub would_deny: Count,
     /// Requests for a mount that the tenant may not use.
     pub other_mounts: Count,
 }
 
 impl Count {
-    /// It happened once more.
+    /// Adds one.
     pub fn note(&self) {
         self.add(1);
     }
 
-    /// It happened so many times more.
+    /// Adds `times`.
     pub fn add(&self, times: usize) {
         self.0.fetch_add(times as u64, Ordering::Relaxed);
     }
 
-    /// How often so far.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }

@@ -1,30 +1,30 @@
-//! The log: one line per event on standard error, for people. It is not the audit.
+//! The server log: one human-readable line per event on standard error. Separate from the audit trail.
 //!
-//! `KEYWARD_LOG` sets what is shown, in the usual form (`info`, `keyward_server=debug`). Values, tokens and paths are
-//! never among the fields. Of openraft only errors are shown: it warns of every heartbeat that a dead node does not answer.
+//! `KEYWARD_LOG` sets the filter in the usual syntax (`info`, `keyward_server=debug`). Fields never contain values,
+//! tokens or paths. openraft is limited to errors, because it warns on every heartbeat to a dead node.
 
 use std::io::{IsTerminal, stderr};
 
 use tracing_subscriber::EnvFilter;
 
-/// Starts logging. A second call changes nothing.
+/// Initialises logging. Later calls have no effect.
 pub fn start() {
     start_at("info");
 }
 
-/// The same with this filter in place of `info`, unless the variable is set.
+/// Like [`start`], with `level` instead of `info` unless `KEYWARD_LOG` is set.
 pub fn start_at(level: &str) {
     let said = std::env::var(VARIABLE).unwrap_or_default();
     let wanted = EnvFilter::try_new(if said.is_empty() { SHOWN.replacen("info", level, 1) } else { with_parts(&said) });
     let refused = wanted.as_ref().err().map(ToString::to_string);
     let filter = wanted.unwrap_or_else(|_| EnvFilter::new(SHOWN));
-    // A file or the system's journal wants no escape codes, and a person may want none either (no-color.org).
+    // No escape codes for files or the system journal, or if the user opts out (no-color.org).
     let coloured = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|said| said.is_empty());
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(stderr);
     drop(log.with_ansi(coloured).with_target(false).try_init());
     if let Some(why) = refused {
         tracing::warn!(
-            "{VARIABLE} is not taken ({why}): it is `warn`, `info`, `debug`, or like `info,keyward_server=debug`"
+            "{VARIABLE} is ignored ({why}): use `warn`, `info`, `debug`, or a filter like `info,keyward_server=debug`"
         );
     }
 }
@@ -46,14 +46,15 @@ fn with_parts(filter: &str) -> String {
             directives.push(format!("keyward_outbound{}", rest.trim_start_matches("::outbound")));
         }
     }
-    // Of two directives for one target the last one counts.
+    // The last directive for a target wins.
     directives.push(filter.to_owned());
     directives.join(",")
 }
 
 const VARIABLE: &str = "KEYWARD_LOG";
 
-/// `raft_inner` says as an error that the node stopped, at each orderly stop; why a node stops is said by the server.
+/// The default filter. `raft_inner` logs an error on every orderly shutdown; the server logs the reason for stopping
+/// itself.
 const SHOWN: &str = "info,openraft=error,openraft::raft::raft_inner=off";
 
 #[cfg(test)]
@@ -78,7 +79,7 @@ mod tests {
 
 
     #[test]
-    fn a_stop_is_no_error() {
+    fn orderly_shutdown_logs_no_error() {
         let log = tracing_subscriber::registry().with(EnvFilter::new(SHOWN));
         tracing::subscriber::with_default(log, || {
             assert!(!tracing::enabled!(target: "openraft::raft::raft_inner", tracing::Level::ERROR));

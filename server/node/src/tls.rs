@@ -1,6 +1,6 @@
-//! TLS of the API: a certificate of one's own, or one from a local CA that is made at the first start.
+//! TLS for the API, with an operator-provided certificate or one from a local CA created at first start.
 //!
-//! TLS 1.2 and 1.3 with rustls and aws-lc-rs. Certificates are read again on demand without dropping the listener.
+//! TLS 1.2 and 1.3 with rustls and aws-lc-rs. Certificates can be reloaded without closing the listener.
 
 pub mod client;
 
@@ -23,9 +23,9 @@ use crate::config::{Listen, Tls};
 use crate::files;
 use crate::tls::pair::Pair;
 
-/// Days that the local CA is valid.
+/// Validity of the local CA, in days.
 const CA_DAYS: i64 = 3650;
-/// Days that a certificate of the local CA is valid; it is renewed with less than a third of it left.
+/// Validity of a certificate from the local CA, in days. It is renewed when less than a third remains.
 const LEAF_DAYS: i64 = 90;
 
 /// Accepts TLS connections with the newest certificate.
@@ -35,7 +35,7 @@ pub struct Acceptor {
     certificate: PathBuf,
     key: PathBuf,
     asks_clients: bool,
-    /// What a local CA issues for; `None` where the certificate is somebody else's.
+    /// Settings of the local CA; `None` for an operator-provided certificate.
     issues: Option<Arc<Issues>>,
 }
 
@@ -44,36 +44,36 @@ struct Issues {
     folder: PathBuf,
 }
 
-/// Why TLS cannot be had.
+/// An error setting up TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file does not hold what it should.
+    /// A file has invalid content.
     #[error("{path}: {why}")]
     Content {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
-    /// A certificate could not be made.
+    /// A certificate could not be issued.
     #[error("the local CA could not issue a certificate: {0}")]
     Issue(#[from] rcgen::Error),
 }
 
 impl Acceptor {
-    /// The acceptor that the configuration asks for; `None` for plain HTTP. With a local CA, `folder` gets `ca.pem`
-    /// (to be given to clients), its key, and the server's certificate.
+    /// Creates the configured acceptor, or `None` for plain HTTP. With a local CA, `folder` receives `ca.pem` (for
+    /// clients), the CA key and the server certificate.
     ///
     /// # Errors
-    /// [`TlsError`] with the file and what is wrong.
+    /// [`TlsError`] with the file and the cause.
     pub fn from_config(listen: &Listen, folder: &Path, now_s: i64) -> Result<Option<Self>, TlsError> {
         let (certificate, key) = match listen.tls {
             Tls::Plain | Tls::PlainAnywhere => return Ok(None),
@@ -93,11 +93,11 @@ impl Acceptor {
         Ok(Some(Self { loaded, certificate, key, asks_clients: listen.client_certificates, issues }))
     }
 
-    /// Reads certificate and key again; connections made from now on use them.
+    /// Reloads the certificate and key for new connections.
     ///
     /// # Errors
-    /// [`TlsError`], also where clients would refuse the new certificate for its time and take the old one; the old one
-    /// stays in use.
+    /// [`TlsError`], including when the new certificate is outside its validity period and the old one is not. The old
+    /// one stays in use.
     pub fn reload(&self, now_s: i64) -> Result<(), TlsError> {
         let pair = Pair::read(&self.certificate, &self.key, self.asks_clients)?;
         if let Some(why) = pair.out_of_time(now_s)
@@ -112,8 +112,8 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Has the local CA issue a new certificate if less than a third of the old one's time is left, and takes it into use.
-    /// Says whether it did; a certificate that is not the local CA's is left alone.
+    /// Renews and reloads a local CA certificate if less than a third of its validity remains. Returns whether it did.
+    /// Other certificates are never renewed.
     ///
     /// # Errors
     /// [`TlsError`]; the old certificate stays in use.
@@ -126,10 +126,10 @@ impl Acceptor {
         Ok(issued)
     }
 
-    /// One handshake.
+    /// Performs a TLS handshake.
     ///
     /// # Errors
-    /// The peer does not speak TLS, or not ours.
+    /// The peer does not use TLS, or has no compatible version or cipher suite.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let config = Arc::clone(&self.loaded.load().config);
         tokio_rustls::TlsAcceptor::from(config).accept(stream).await
@@ -140,7 +140,7 @@ impl Acceptor {
         self.loaded.load().names.clone()
     }
 
-    /// The second until which the certificate is good; `None` if it does not say so in a form that is understood.
+    /// Expiry of the certificate in Unix seconds; `None` if it cannot be parsed.
     pub fn until_s(&self) -> Option<i64> {
         self.loaded.load().until_s()
     }
@@ -152,28 +152,28 @@ impl std::fmt::Debug for Acceptor {
     }
 }
 
-/// Looks at a certificate of one's own and its key, as a start would, and gives what the operator should know of them.
+/// Checks an operator-provided certificate and key as startup would, and returns any warnings.
 ///
 /// # Errors
-/// [`TlsError`]: a server cannot start with them.
+/// [`TlsError`] if the server could not start with them.
 pub fn inspect(certificate: &Path, key: &Path, now_s: i64) -> Result<Vec<String>, TlsError> {
     Ok(doubts(&Pair::read(certificate, key, false)?, certificate, key, now_s))
 }
 
-/// What is wrong with files that work.
+/// Returns warnings about a usable certificate and key.
 fn doubts(pair: &Pair, certificate: &Path, key: &Path, now_s: i64) -> Vec<String> {
     let out_of_time = pair.out_of_time(now_s).map(|why| format!("{}: {why}", certificate.display()));
     out_of_time.into_iter().chain(files::open_to_others(key)).collect()
 }
 
-/// The server's certificate and its key, in the folder of the local CA.
+/// The server's certificate and key, in the directory of the local CA.
 const LEAF: &str = "server.pem";
 const LEAF_KEY: &str = "server.key";
-/// When the certificate was issued and for which names. It is written last: without it the certificate is issued anew.
+/// File with the certificate's issue time and names. Written last; if it is missing, the certificate is reissued.
 const LEAF_FACTS: &str = "server.names";
 
-/// Makes what is missing of CA and certificate, and a new certificate if the old one is due or for other names. Says
-/// whether there is a new one.
+/// Creates the CA and certificate if missing, and reissues the certificate if it is due or its names changed. Returns
+/// whether one was issued.
 fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsError> {
     let file = |path: &Path| {
         let path = path.to_owned();
@@ -201,7 +201,8 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
     let key = KeyPair::generate()?;
     let facts = facts(&names, now_s);
     let leaf = leaf_params(names, now_s)?.signed_by(&key, &issuer)?;
-    // Not whole until the facts are there again: a stop in between must not leave the key of one certificate with another.
+    // Clear the metadata until both files are written, so that a crash in between cannot leave a mismatched key and
+    // certificate in use.
     write(&facts_file, "")?;
     write(&leaf_key_file, &key.serialize_pem())?;
     write(&leaf_file, &leaf.pem())?;
@@ -209,20 +210,20 @@ fn issue_if_due(listen: &Listen, folder: &Path, now_s: i64) -> Result<bool, TlsE
     Ok(true)
 }
 
-/// Has the local CA in `folder` issue the server's certificate anew at the next start.
+/// Makes the local CA in `folder` reissue the server certificate at the next start.
 ///
 /// # Errors
-/// The folder cannot be written.
+/// The directory is not writable.
 pub fn forget_issued(folder: &Path) -> io::Result<()> {
     files::write_private(&folder.join(LEAF_FACTS), b"")
 }
 
-/// One line with the second of the issue, then a name on a line.
+/// Formats the metadata: the issue time in Unix seconds, then one name per line.
 fn facts(names: &[String], now_s: i64) -> String {
     format!("{now_s}\n{}", names.join("\n"))
 }
 
-/// Whether a certificate with these facts is for these names and has more than a third of its time left.
+/// Whether the certificate with this metadata covers `names` and has more than a third of its validity left.
 fn is_fresh(facts: &str, names: &[String], now_s: i64) -> bool {
     let Some((issued, issued_names)) = facts.split_once('\n') else { return false };
     let age_s = issued.parse::<i64>().ok().and_then(|issued_s| now_s.checked_sub(issued_s));
@@ -255,7 +256,7 @@ fn validity(now_s: i64, days: i64) -> (time::OffsetDateTime, time::OffsetDateTim
     (at(now_s - 3600), at(now_s + days * 86_400))
 }
 
-/// Loopback, the listening address, this host's name, and what the configuration adds.
+/// Returns the certificate names: loopback, the listen address, the host name and the configured names.
 pub fn names(listen: &Listen) -> Vec<String> {
     let mut out = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
     if !listen.address.ip().is_unspecified() {
@@ -304,7 +305,7 @@ mod tests {
         assert_ne!(leaf(), first);
         assert_eq!(acceptor.until_s(), Some(now + (61 + LEAF_DAYS) * 86_400));
         assert!(!Arc::ptr_eq(&in_use, &acceptor.loaded.load_full()), "new connections get the new certificate");
-        // A stop between the files: the next start issues anew instead of refusing a key that belongs to another.
+        // After a crash between the writes, the next start reissues instead of rejecting the mismatched key.
         let key = fs::read(folder.path().join(LEAF_KEY)).unwrap();
         assert!(acceptor.renew_if_due(now + 122 * 86_400).unwrap());
         fs::write(folder.path().join(LEAF_KEY), key).unwrap();
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_that_is_worse_than_the_one_in_use_is_not_taken() {
+    fn reload_rejects_mismatched_or_expired_certificate() {
         let folder = tempfile::tempdir().unwrap();
         let (certificate, key) = (folder.path().join("x.pem"), folder.path().join("x.key"));
         let now = 1_800_000_000;
@@ -336,7 +337,7 @@ mod tests {
         issue(now - 100 * 86_400);
         assert!(acceptor.reload(now).unwrap_err().to_string().contains("ended at"));
         assert!(Arc::ptr_eq(&in_use, &acceptor.loaded.load_full()));
-        // A server that starts with it says so, and serves whoever does not look.
+        // Starting with it logs an error, but still serves clients that skip verification.
         assert!(Acceptor::from_config(&listen, folder.path(), now).is_ok());
 
         issue(now);
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_files_are_refused_by_name() {
+    fn invalid_file_error_names_path() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("x.pem");
         fs::write(&path, "nonsense").unwrap();

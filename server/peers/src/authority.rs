@@ -1,8 +1,7 @@
-//! The node authority: the certificate authority that makes a node a member of this cluster and of no other.
+//! The node authority: the CA whose certificates make a node a member of this cluster only.
 //!
-//! Born with the installation, P-256. Its key is in the replicated state, wrapped by the root key, so that whichever node
-//! leads can sign, and a sealed one cannot. It signs what it decides on itself: a request gives a public key and nothing
-//! else, whoever asks.
+//! It is created with the installation and uses P-256. Its key is in the replicated state, wrapped by the root key, so
+//! any unsealed leader can sign. A request supplies only a public key; the authority sets all other fields.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -24,14 +23,14 @@ use super::names;
 use keyward_node::config::LEAF_S;
 use crate::rows::AuthorityRow;
 
-/// How long the authority's certificate is good for.
+/// Validity of the authority's certificate.
 const AUTHORITY_S: i64 = 3650 * 86_400;
-/// How far clocks may differ: a certificate is good from this long before it was issued.
+/// Tolerated clock skew: certificates are backdated by this much.
 pub const SKEW_S: i64 = 3600;
 /// Length of an uncompressed point on P-256, which begins with 4.
 const POINT_BYTES: usize = 65;
 
-/// Signs certificates of nodes. In memory only while it is used.
+/// Signs node certificates. Held in memory only while in use.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -41,29 +40,29 @@ pub struct Authority {
 /// The node that a certificate is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subject {
-    /// Its cluster.
+    /// Cluster ID.
     pub cluster: Id,
-    /// Its id.
+    /// Node ID.
     pub node: Id,
-    /// The number that Raft knows it by.
+    /// Raft ID.
     pub number: u64,
-    /// How many times it was set up anew.
+    /// The node's incarnation.
     pub incarnation: u64,
 }
 
-/// Why nothing is signed.
+/// An error loading the authority or issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// The wrapped key does not open.
+    /// The key cannot be unwrapped.
     #[error("the key of the node authority does not open: {0}")]
     Key(#[from] CryptoError),
-    /// The row does not hold what it should.
+    /// The row is corrupt.
     #[error("the row of the node authority is damaged")]
     Damaged,
-    /// The request is not one that a node makes.
+    /// The certificate request is invalid.
     #[error("the certificate request is not accepted: {0}")]
     Request(&'static str),
-    /// The library refused.
+    /// Key generation or signing failed.
     #[error("the node authority could not sign: {0}")]
     Sign(#[from] rcgen::Error),
 }
@@ -85,19 +84,19 @@ impl Authority {
         Ok(Self { issuer: Issuer::from_ca_cert_der(&certificate, key)?, certificate, leaf_s: LEAF_S })
     }
 
-    /// The same, whose certificates are good for so many seconds.
+    /// Sets the validity of issued certificates, in seconds.
     pub fn lasting(self, leaf_s: i64) -> Self {
         Self { leaf_s, ..self }
     }
 
-    /// The row that keeps it, its key wrapped by `root`.
+    /// Converts the authority to its row, with the key wrapped by `root`.
     pub fn to_row(&self, domain: Id, root: &RootKey, entropy: &dyn Entropy) -> AuthorityRow {
         let key = Secret::new(self.issuer.key().serialize_der());
         let wrapped = root.wrap(key.expose(), &context(domain), entropy);
         AuthorityRow { certificate: pem(&self.certificate), key: STANDARD.encode(wrapped), next: None, before: None }
     }
 
-    /// Reads what [`Authority::to_row`] gave.
+    /// Loads a row created by [`Authority::to_row`].
     ///
     /// # Errors
     /// [`AuthorityError::Key`] or [`AuthorityError::Damaged`].
@@ -115,11 +114,12 @@ impl Authority {
         &self.certificate
     }
 
-    /// A certificate for `subject` over the public key in `csr`, good for a day or as long as [`Authority::lasting`] says.
+    /// Issues a certificate for `subject` with the public key in `csr`, valid for a day unless set by
+    /// [`Authority::with_validity`].
     ///
     /// # Errors
-    /// [`AuthorityError::Request`] for a request that does not prove its key, has another kind of key, or asks for
-    /// anything but a certificate.
+    /// [`AuthorityError::Request`] if the request is not self-signed, has another key type, or asks for any names or
+    /// extensions.
     pub fn issue(&self, csr: &[u8], subject: Subject, now_s: i64) -> Result<CertificateDer<'static>, AuthorityError> {
         let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr))
             .map_err(|_| AuthorityError::Request("it is not a PKCS #10 request that is signed with its own key"))?;
@@ -154,7 +154,7 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-/// The certificate in the row: what nodes trust, readable while sealed.
+/// Returns the CA certificate in the row. Readable while sealed.
 ///
 /// # Errors
 /// [`AuthorityError::Damaged`].
@@ -162,7 +162,7 @@ pub fn certificate_of(row: &AuthorityRow) -> Result<CertificateDer<'static>, Aut
     CertificateDer::from_pem_slice(row.certificate.as_bytes()).map_err(|_| AuthorityError::Damaged)
 }
 
-/// The certificates of all authorities that members trust, the one that signs first. Readable while sealed.
+/// Returns all trusted CA certificates, the signing one first. Readable while sealed.
 ///
 /// # Errors
 /// [`AuthorityError::Damaged`].
@@ -174,7 +174,8 @@ pub fn trusted(row: &AuthorityRow) -> Result<Vec<CertificateDer<'static>>, Autho
         .collect()
 }
 
-/// The same as a member's row notes them, where `issuer` signed the member's certificate: hashes in hex, its own first.
+/// Returns the hex fingerprints of the trusted CAs as stored in a member's row, starting with the `issuer` of its
+/// certificate.
 pub fn names_of(issuer: &CertificateDer<'_>, trusted: &[CertificateDer<'_>]) -> Vec<String> {
     let name = |certificate: &CertificateDer<'_>| hex::encode(fingerprint(certificate));
     let mut names = vec![name(issuer)];
@@ -182,12 +183,12 @@ pub fn names_of(issuer: &CertificateDer<'_>, trusted: &[CertificateDer<'_>]) -> 
     names
 }
 
-/// What a join token pins the authority by.
+/// The fingerprint by which a join token pins the authority.
 pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     Sha256::digest(certificate).into()
 }
 
-/// Whether `leaf` names the key of `ca` as the one that signed it. Says nothing of the signature.
+/// Whether the authority key identifier of `leaf` matches `ca`. Does not verify the signature.
 pub fn signed(ca: &CertificateDer<'_>, leaf: &CertificateDer<'_>) -> bool {
     let (Ok((_, ca)), Ok((_, leaf))) = (X509Certificate::from_der(ca), X509Certificate::from_der(leaf)) else {
         return false;
@@ -214,14 +215,14 @@ pub fn pem(certificate: &CertificateDer<'_>) -> String {
     out + "-----END CERTIFICATE-----\n"
 }
 
-/// A request, or a certificate, that says nothing but a public key.
+/// Parameters for a request or certificate with no names or extensions.
 pub(crate) fn empty() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params
 }
 
-/// What the authority's key is bound to when it is wrapped.
+/// Associated data for wrapping the authority's key.
 fn context(domain: Id) -> Vec<u8> {
     [&domain.0[..], b"node authority"].concat()
 }
@@ -243,14 +244,14 @@ mod tests {
     const SUBJECT: Subject = Subject { cluster: Id([1; 16]), node: Id([2; 16]), number: 7, incarnation: 1 };
 
     #[test]
-    fn it_signs_what_it_decides_for_a_key_that_is_proven() {
+    fn issues_certificate_only_for_valid_csr() {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
         let applicant = Applicant::new().unwrap();
         let issued = authority.issue(applicant.csr(), SUBJECT, NOW).unwrap();
         let facts = certificate::Facts::of(&issued).unwrap();
         assert_eq!((facts.cluster, facts.number), (SUBJECT.cluster, SUBJECT.number));
         assert_eq!((facts.from_s, facts.until_s), (NOW - SKEW_S, NOW + LEAF_S));
-        // Every bit of a request is signed by its key.
+        // The signature covers the whole request.
         let csr = applicant.csr();
         for at in [10, csr.len() / 2, csr.len() - 5] {
             let mut changed = csr.to_vec();
@@ -263,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_asks_for_more_is_refused() {
+    fn rejects_csr_with_extensions_or_other_key_type() {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
         let request = |params: &CertificateParams, key: &KeyPair| params.serialize_request(key).unwrap();
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_back_with_its_own_root_key_only() {
+    fn row_opens_only_with_its_root_key() {
         let entropy = SeededEntropy::new(1);
         let (root, other) = (RootKey::generate(&entropy), RootKey::generate(&entropy));
         let domain = Id([3; 16]);

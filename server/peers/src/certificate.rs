@@ -1,7 +1,7 @@
-//! A node's own certificate: key pair, request, and the files that keep it.
+//! This node's certificate: key pair, signing request and files.
 //!
-//! In `cluster/` of the data folder: `node.pem` (certificate and private key together, replaced as a whole) and `ca.pem`
-//! (the authorities that nodes of this cluster trust: one, but for the time of a rotation). A new certificate comes with a new key.
+//! `cluster/` in the data directory holds `node.pem` (certificate and private key, replaced together) and `ca.pem` (the
+//! trusted authorities: one, except during a rotation). Each new certificate has a new key.
 
 use std::fs;
 use std::io;
@@ -19,7 +19,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::{authority, names};
 use keyward_node::files;
 
-/// A node that has a key and asks for a certificate.
+/// A key pair and its certificate signing request.
 pub struct Applicant {
     key: KeyPair,
     csr: Vec<u8>,
@@ -28,60 +28,60 @@ pub struct Applicant {
 /// A certificate with its key, ready for use.
 #[derive(Clone)]
 pub struct Held {
-    /// The certificate, its key, and the authority's certificate behind it.
+    /// The certificate, followed by the authority's certificate, and its key.
     pub certified: Arc<CertifiedKey>,
-    /// What it says.
+    /// Parsed fields of the certificate.
     pub facts: Facts,
     /// The certificate of the authority that signed it.
     pub issuer: CertificateDer<'static>,
 }
 
-/// What the certificate of a node says.
+/// Parsed fields of a node certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facts {
     /// The node's cluster.
     pub cluster: Id,
-    /// The number that Raft knows the node by.
+    /// The node's Raft ID.
     pub number: u64,
-    /// The incarnation of the node that it was made for.
+    /// The incarnation the certificate was issued for.
     pub incarnation: u64,
-    /// Good from this second on.
+    /// Start of validity, in Unix seconds.
     pub from_s: i64,
-    /// Good until this second.
+    /// End of validity, in Unix seconds.
     pub until_s: i64,
 }
 
-/// Why there is no certificate.
+/// An error loading, storing or creating a node certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file or an answer does not hold what it should.
+    /// A file or response has invalid content.
     #[error("{0}")]
     Content(String),
 }
 
 impl Applicant {
-    /// Draws a key pair.
+    /// Generates a key pair and a request.
     ///
     /// # Errors
-    /// The library refused.
+    /// Key generation or signing failed.
     pub fn new() -> Result<Self, CertificateError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(content)?;
         let csr = authority::empty().serialize_request(&key).map_err(content)?.der().to_vec();
         Ok(Self { key, csr })
     }
 
-    /// One that was made before, from its key in PEM and its request.
+    /// Rebuilds an earlier request from its PEM key and CSR.
     ///
     /// # Errors
-    /// The key is not one.
+    /// The key is invalid.
     pub fn resume(key: &Secret<String>, csr: Vec<u8>) -> Result<Self, CertificateError> {
         Ok(Self { key: KeyPair::from_pem(key.expose()).map_err(content)?, csr })
     }
@@ -91,22 +91,22 @@ impl Applicant {
         Secret::new(self.key.serialize_pem())
     }
 
-    /// The request: the public key, signed with its private key, and nothing else.
+    /// The CSR, which contains only the public key and its self-signature.
     pub fn csr(&self) -> &[u8] {
         &self.csr
     }
 
-    /// Takes the certificate that was issued. It must be one for this key.
+    /// Combines the issued certificate with this key.
     ///
     /// # Errors
-    /// It is for another key, or not a node's.
+    /// The certificate is for another key, or is not a node certificate.
     pub fn receive(self, leaf: CertificateDer<'static>, ca: CertificateDer<'static>) -> Result<Held, CertificateError> {
         let key = PrivateKeyDer::try_from(self.key.serialize_der())
             .map_err(|error| CertificateError::Content(error.to_owned()))?;
         Held::new(leaf, ca, key)
     }
 
-    /// The file that keeps a certificate that was issued for this key.
+    /// Returns the content of `node.pem` for a certificate issued for this key.
     pub fn file(&self, leaf: &CertificateDer<'_>) -> Secret<String> {
         Secret::new(format!("{}{}", self.key().expose(), authority::pem(leaf)))
     }
@@ -131,10 +131,10 @@ impl Held {
         Ok(Self { certified: Arc::new(certified), facts, issuer: ca })
     }
 
-    /// Reads certificate and key from the folder, and the authorities to trust; `None` if there are none.
+    /// Reads the certificate, key and trusted authorities from `folder`; `None` if there is no certificate.
     ///
     /// # Errors
-    /// [`CertificateError`] with the file and what is wrong.
+    /// [`CertificateError`] with the file and the cause.
     pub fn read(folder: &Path) -> Result<Option<(Self, Vec<CertificateDer<'static>>)>, CertificateError> {
         let (leaf_file, ca_file) = (folder.join(LEAF), folder.join(CA));
         let pem = match fs::read(&leaf_file) {
@@ -158,14 +158,14 @@ impl Held {
         Ok(Some((held, cas)))
     }
 
-    /// Whether a third of its time or less is left, or it is not good yet: the clock was set back.
+    /// Whether renewal is due: at most a third of the validity remains, or the clock was set back to before its start.
     pub fn is_due(&self, now_s: i64) -> bool {
         let Facts { from_s, until_s, .. } = self.facts;
         let issued_s = from_s + authority::SKEW_S;
         now_s < from_s || now_s >= issued_s + (until_s - issued_s) * 2 / 3
     }
 
-    /// Whether less than an eighth of its time is left: too little to wait for somebody else.
+    /// Whether less than an eighth of the validity remains, which is too little to wait for another node.
     pub fn is_pressing(&self, now_s: i64) -> bool {
         let Facts { from_s, until_s, .. } = self.facts;
         now_s < from_s || until_s - now_s < (until_s - from_s - authority::SKEW_S) / 8
@@ -179,7 +179,7 @@ impl std::fmt::Debug for Held {
 }
 
 impl Facts {
-    /// Reads the certificate of a node, which somebody verified before; `None` if it is none of a node.
+    /// Parses an already verified certificate; `None` if it is not a node certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let (rest, parsed) = X509Certificate::from_der(certificate).ok()?;
         let alternative = parsed.subject_alternative_name().ok()??;
@@ -199,16 +199,16 @@ impl Facts {
     }
 }
 
-/// Puts certificate and key in place of the old ones.
+/// Replaces the stored certificate and key.
 ///
 /// # Errors
-/// The file cannot be written; the old content is in place.
+/// The file cannot be written; the old content is unchanged.
 pub fn keep(folder: &Path, file: &Secret<String>) -> Result<(), CertificateError> {
     write(&folder.join(LEAF), file.expose().as_bytes())
 }
 
-/// Puts certificate and key, and the authorities to trust, in place of those before; `issuer` signed the certificate before,
-/// if there was one. Wherever it is cut off, the folder holds a certificate and the authority that signed it.
+/// Replaces the stored certificate, key and trusted authorities. `issuer` signed the previous certificate, if any. Even
+/// if interrupted, the directory holds a certificate and its issuer.
 ///
 /// # Errors
 /// A file cannot be written.
@@ -224,7 +224,7 @@ pub fn exchange(
     if between.len() > cas.len() { keep_authorities(folder, cas) } else { Ok(()) }
 }
 
-/// Puts the certificates of the authorities to trust in place.
+/// Replaces the stored certificates of the trusted authorities.
 ///
 /// # Errors
 /// The file cannot be written.
@@ -257,7 +257,7 @@ mod tests {
     const SUBJECT: Subject = Subject { cluster: Id([1; 16]), node: Id([2; 16]), number: 7, incarnation: 1 };
 
     #[test]
-    fn a_certificate_is_kept_and_read_again() {
+    fn certificate_round_trips_through_files() {
         let folder = tempfile::tempdir().unwrap();
         assert!(Held::read(folder.path()).unwrap().is_none());
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_that_is_cut_off_leaves_a_certificate_with_its_authority() {
+    fn interrupted_replace_leaves_certificate_with_issuer() {
         let folder = tempfile::tempdir().unwrap();
         let made = || {
             let (authority, applicant) =
@@ -283,7 +283,7 @@ mod tests {
         let ((old, old_file), (new, new_file)) = (made(), made());
         let read = || Held::read(folder.path()).unwrap().unwrap();
         exchange(folder.path(), None, std::slice::from_ref(&old), &old_file).unwrap();
-        // The certificate cannot be written: as if it had stopped before.
+        // Make the certificate write fail, to simulate a crash before it.
         let obstacle = folder.path().join("node.pem.new");
         fs::create_dir(&obstacle).unwrap();
         exchange(folder.path(), Some(old.clone()), std::slice::from_ref(&new), &new_file).unwrap_err();
@@ -295,14 +295,14 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_another_key_is_refused() {
+    fn rejects_certificate_for_another_key() {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
         let leaf = authority.issue(Applicant::new().unwrap().csr(), SUBJECT, NOW).unwrap();
         assert!(Applicant::new().unwrap().receive(leaf, authority.certificate().clone()).is_err());
     }
 
     #[test]
-    fn it_is_due_at_two_thirds_and_pressing_near_its_end() {
+    fn renewal_is_due_at_two_thirds_and_urgent_near_expiry() {
         let authority = Authority::generate(SUBJECT.cluster, NOW).unwrap();
         let applicant = Applicant::new().unwrap();
         let leaf = authority.issue(applicant.csr(), SUBJECT, NOW).unwrap();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_holds_something_else_is_named() {
+    fn invalid_file_error_names_path() {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join(LEAF), "nonsense").unwrap();
         let error = Held::read(folder.path()).unwrap_err().to_string();

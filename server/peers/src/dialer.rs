@@ -1,4 +1,4 @@
-//! Reaching another member: TCP, then TLS in which it proves to be the one that was meant.
+//! Outbound connections to other members: TCP, then TLS that verifies the member's identity.
 
 use std::io;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use crate::node::Cluster;
 use crate::tls::Lane;
 use crate::tls::Trust;
 
-/// Time for reaching a node: connection and handshake.
+/// Timeout for connecting to a node, including the handshake.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Dials members for consensus.
+/// Dials members for Raft.
 #[derive(Debug)]
 pub struct Members(pub Arc<Cluster>);
 
@@ -34,10 +34,10 @@ impl Dialer for Members {
     }
 }
 
-/// A connection to the member `number` on `lane`, on the runtime that it is awaited on.
+/// Connects to member `number` on `lane`. The connection belongs to the calling runtime.
 ///
 /// # Errors
-/// It cannot be reached, is another, or does not take the lane.
+/// The node is unreachable, has another identity, or does not support the protocol.
 pub async fn dial(trust: &Trust, lane: Lane, number: u64, address: &str) -> io::Result<TlsStream<TcpStream>> {
     let (config, name) = trust.client(lane, number)?;
     let dialling = async {

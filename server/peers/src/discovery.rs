@@ -1,7 +1,7 @@
-//! Nodes that `cluster.peers` lists tell each other how they stand, members or not.
+//! Status exchange between the nodes listed in `cluster.peers`, whether or not they are members yet.
 //!
-//! One exchange, between holders of the cluster's secret: the node that was dialled says its [`Standing`], and the other may
-//! answer with a join token. What follows from a standing is decided in `cluster::founding` and `cluster::invitation`.
+//! Both sides must hold the cluster secret. The dialled node sends its [`PeerStatus`], and the caller may respond with
+//! a join token. `cluster::founding` and `cluster::invitation` act on the status.
 
 pub(crate) mod tls;
 
@@ -25,12 +25,12 @@ use tokio_rustls::server::StartHandshake;
 use super::node::ClusterError;
 use super::{pending, waiting, wire};
 
-/// Time for a peer's name to resolve, and for the peer to say how it stands.
+/// Timeout for resolving a peer's name and receiving its status.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for the whole exchange on the side that was dialled: the other may write to the log in between.
+/// Timeout for the whole exchange on the accepting side. The caller may write to the log during it.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// This node among those that its configuration lists.
+/// Discovery state of this node and its configured peers.
 pub struct Discovery {
     address: String,
     peers: BTreeSet<String>,
@@ -40,48 +40,48 @@ pub struct Discovery {
     invitation: Mutex<Option<SecretBytes>>,
     invited: Notify,
     joined: watch::Sender<bool>,
-    /// A node either claims the right to be initialised or joins, never both at once.
+    /// Prevents the node from claiming initialisation and joining at the same time.
     pub turn: tokio::sync::Mutex<()>,
 }
 
-/// How far a node is.
+/// Bootstrap stage of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// It has nothing, and waits.
+    /// Has no data and is waiting.
     Empty,
-    /// It has nothing, and asks its peers whether it may be initialised.
+    /// Has no data and is asking its peers for the right to be initialised.
     Claiming,
-    /// It asked a cluster to let it in.
+    /// Has requested to join a cluster.
     Joining,
-    /// It is not initialised, and only it may be.
+    /// Is uninitialised and has the exclusive right to be initialised.
     Founding,
-    /// It is initialised, or a member.
+    /// Is initialised or a member.
     Member,
 }
 
-/// What a node says of itself.
+/// Status that a node reports to its peers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Standing {
     /// Its own entry in `cluster.peers`.
     pub address: String,
-    /// All entries.
+    /// All entries of its `cluster.peers`.
     pub peers: BTreeSet<String>,
-    /// The number that Raft knows it by, or will.
+    /// Its current or future Raft ID.
     pub number: u64,
     pub stage: Stage,
-    /// Whether a leader is known to it and, if it leads itself, unsealed.
+    /// Whether it has a leader and, if it is the leader itself, is unsealed.
     pub is_led: bool,
 }
 
-/// A peer that said how it stands, and still listens.
+/// A peer's status and the still open connection to it.
 pub(crate) struct Peer {
     pub standing: Standing,
     stream: TlsStream<TcpStream>,
 }
 
 impl Discovery {
-    /// That of a node with `cluster.peers`; `None` for any other.
+    /// Creates the discovery state, or `None` if `cluster.peers` is not set.
     ///
     /// # Errors
     /// The node is not among its peers, or the secret cannot be read.
@@ -133,7 +133,7 @@ impl Discovery {
         &self.address
     }
 
-    /// The entries of the others.
+    /// The other nodes' entries.
     pub fn others(&self) -> impl Iterator<Item = &str> {
         self.peers.iter().map(String::as_str).filter(|peer| *peer != self.address)
     }
@@ -143,7 +143,8 @@ impl Discovery {
         self.peers == standing.peers
     }
 
-    /// How far this node is. Never [`Stage::Member`]: only the state tells that from [`Stage::Founding`].
+    /// This node's stage. Never [`Stage::Member`], which only the replicated state can distinguish from
+    /// [`Stage::Founding`].
     pub fn stage(&self) -> Stage {
         *self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -152,17 +153,17 @@ impl Discovery {
         *self.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
     }
 
-    /// Whether this node has nothing yet, and would join a cluster.
+    /// Whether this node has no data yet and would join a cluster.
     pub fn waits(&self) -> bool {
         self.stage().waits()
     }
 
-    /// What a node that waits is waiting for, for its operator.
+    /// The reason this node is waiting, for the operator.
     pub fn report(&self) -> Option<String> {
         self.report.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|_| self.waits())
     }
 
-    /// Notes what the node waits for, and logs it if it is new.
+    /// Sets the reason this node is waiting, and logs it if it changed.
     pub fn note(&self, text: String) {
         let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
         if report.as_ref() != Some(&text) {
@@ -171,7 +172,7 @@ impl Discovery {
         }
     }
 
-    /// Comes back with the next join token that a leader brings.
+    /// Waits for the next join token from a leader.
     pub async fn invitation(&self) -> SecretBytes {
         loop {
             if let Some(token) = self.invitation.lock().unwrap_or_else(PoisonError::into_inner).take() {
@@ -181,7 +182,7 @@ impl Discovery {
         }
     }
 
-    /// Turns true when the node was let in: it has to be started again to be that member.
+    /// Becomes true once the node is admitted. It must then restart to run as a member.
     pub fn joined(&self) -> watch::Receiver<bool> {
         self.joined.subscribe()
     }
@@ -190,10 +191,11 @@ impl Discovery {
         self.joined.send_replace(true);
     }
 
-    /// Asks the peer at `address` how it stands.
+    /// Queries the status of the peer at `address`.
     ///
     /// # Errors
-    /// In words: it does not answer, lacks the secret, or is another node, as where a name leads to an old address.
+    /// A message if the peer does not respond, lacks the secret, or is another node (e.g. a name resolves to an old
+    /// address).
     pub async fn ask(&self, address: &str) -> Result<Peer, String> {
         let asking = async {
             let name = ServerName::try_from(tls::NAME).map_err(io::Error::other)?;
@@ -212,10 +214,10 @@ impl Discovery {
         }
     }
 
-    /// Tells a holder of the secret how this node stands, and takes its join token if it brings one.
+    /// Sends this node's status to a peer that holds the secret, and accepts a join token if it sends one.
     ///
     /// # Errors
-    /// It lacks the secret, or the connection ended.
+    /// The peer lacks the secret, or the connection closed.
     pub async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         handshake: StartHandshake<S>,
@@ -240,17 +242,17 @@ impl Discovery {
 }
 
 impl Stage {
-    /// Whether a node at this stage takes a join token.
+    /// Whether a node at this stage accepts a join token.
     pub fn waits(self) -> bool {
         matches!(self, Self::Empty | Self::Claiming | Self::Joining)
     }
 }
 
 impl Peer {
-    /// Hands it the text of a join token.
+    /// Sends a join token to the peer.
     ///
     /// # Errors
-    /// The connection ended.
+    /// The connection closed.
     pub async fn invite(mut self, token: &SecretBytes) -> io::Result<()> {
         let sending = wire::send(&mut self.stream, token);
         tokio::time::timeout(ASK_TIMEOUT, sending).await.map_err(|_| io::ErrorKind::TimedOut)?

@@ -1,4 +1,4 @@
-//! The JSON files of the node's folder: each says which format it has.
+//! Versioned JSON files in the node's directory.
 
 use std::fs;
 use std::io;
@@ -17,10 +17,10 @@ struct Head {
     format: u32,
 }
 
-/// What stands in the file at `path`; `None` if there is none.
+/// Reads the file at `path`; `None` if it does not exist.
 ///
 /// # Errors
-/// The file cannot be read, has a newer format, or is not what `T` is written as.
+/// The file cannot be read, has a newer format, or does not parse as `T`.
 pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, ClusterError> {
     let text = match fs::read(path) {
         Ok(text) => text,
@@ -28,7 +28,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Cluste
         Err(source) => return Err(ClusterError::File { path: path.to_owned(), source }),
     };
     let wrong = |why: String| ClusterError::Content(format!("{}: {why}", path.display()));
-    // The format first: what a newer one has in it, this version does not know.
+    // Check the format first, because a newer one may have unknown fields.
     let Head { format } = serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
     if format != FORMAT {
         return Err(wrong(format!("format {format} is from a newer version of keyward; upgrade to use it")));
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_from_a_damaged_file() {
+    fn distinguishes_newer_format_from_corrupt_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file.json");
         assert_eq!(read::<Known>(&path).unwrap(), None);

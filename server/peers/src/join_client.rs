@@ -1,7 +1,7 @@
-//! The node that joins: an empty folder and a token become a member's folder.
+//! Client side of joining: turns an empty data directory and a join token into a member's directory.
 //!
-//! First of all the node writes down who it is and what it asks with: should it stop, or the answer get lost, it asks again
-//! as the same node. Who is refused leaves nothing behind.
+//! The node stores its identity and request first, so that after a crash or a lost response it retries as the same
+//! node. A rejected node leaves no files behind.
 
 use std::fs;
 use std::io;
@@ -43,62 +43,62 @@ use crate::wire::Request;
 use crate::wire::Welcome;
 use crate::wire::Why;
 
-/// Time for one node to answer: it writes to the log before it does.
+/// Timeout for one node's response. It writes to the log before responding.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often a node that leads no more sends on to the next.
+/// Maximum number of redirects to the leader.
 const HOPS_MAX: usize = 4;
-/// Pause before a cluster without a leader is asked again, and how often.
+/// Retry delay and maximum number of attempts while the cluster has no leader.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 const ROUNDS_MAX: usize = 20;
 
-/// Why a node does not join. Every message says what to do.
+/// An error joining a cluster. Every message suggests a fix.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The token.
+    /// The token is invalid.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The token's time is up.
+    /// The token has expired.
     #[error(
         "the join token ended at {0}: make a new one with `keyward operator join-token`\n(if that is not so long ago, compare the clocks of the machines)"
     )]
     Expired(String),
-    /// The folder is not empty.
+    /// The data directory is not empty.
     #[error("{folder}: {why}")]
     Folder {
-        /// Which.
+        /// The directory's path.
         folder: PathBuf,
-        /// What is in it, and what to do.
+        /// Its content and the suggested fix.
         why: String,
     },
-    /// How this node is called or reached.
+    /// This node's address or key file is unusable.
     #[error("{0}")]
     Place(String),
-    /// No node of the token could be asked.
+    /// No node listed in the token could be reached.
     #[error("no node of the cluster could be asked:\n{0}")]
     Unreachable(String),
-    /// The cluster said no.
+    /// The cluster rejected the request.
     #[error("the cluster refuses this node: {text}")]
     Refused {
-        /// What kind of no.
+        /// The kind of rejection.
         why: Why,
-        /// What it said.
+        /// The cluster's message.
         text: String,
     },
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The identity.
+    /// The identity cannot be loaded or stored.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Certificate or key.
+    /// The certificate or key is unusable.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// The node's folder.
+    /// A file in the node's cluster directory is unusable.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// TLS cannot be set up.
@@ -106,20 +106,20 @@ pub enum JoinError {
     Tls(#[from] rustls::Error),
 }
 
-/// What one node said, if anything.
+/// Outcome of a join request to one node.
 enum Said {
     Welcome(Box<Welcome>),
     Elsewhere(String),
-    /// For now it cannot be asked.
+    /// The node is temporarily unavailable.
     Later(String),
 }
 
-/// Joins the cluster of `token` with the data folder of `config`, which must be empty, or hold what an earlier try left, and
-/// leaves it ready for a start. Blocks.
+/// Joins the cluster of `token` and prepares the data directory for startup. The directory must be empty or left by an
+/// earlier attempt. Blocks.
 ///
 /// # Errors
-/// [`JoinError`]. If this node was refused, or nobody was reached, the folder is as it was; otherwise it holds what is needed
-/// to ask again.
+/// [`JoinError`]. If the node was rejected or reached no member, the directory is unchanged; otherwise it holds the
+/// data needed to retry.
 pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<(), JoinError> {
     let token = JoinToken::parse(token)?;
     let kept = Pending::read(&config.data)?;
@@ -127,7 +127,7 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
         pending::sweep(&config.data);
     }
     if kept.is_none() && !check_folder(config, &token)? {
-        return Ok(()); // it has everything already
+        return Ok(()); // already joined
     }
     if let Some(other) = kept.as_ref().filter(|kept| kept.cluster != token.cluster) {
         let why = format!(
@@ -145,7 +145,7 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
     }
     let mut pending = match kept {
         Some(kept) => kept,
-        // Its audit goes on under the identity that it had while it waited.
+        // Keep the identity it had while waiting, so that its audit trail continues.
         None if waiting::is_marked(&config.data) => Pending {
             identity: Drafted::of_folder(&config.data)?,
             ..Pending::draw(token.cluster, SealKey::wanted(config), entropy)?
@@ -169,7 +169,7 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
     let runtime = runtime.map_err(|source| JoinError::File { path: "runtime".into(), source })?;
     let mut unanswered = false;
     let welcome = runtime.block_on(ask(&token, &request, &mut unanswered)).inspect_err(|_| {
-        // Whoever was refused, or reached nobody, is no member; but what was asked before may have been heard.
+        // A node that was rejected or reached no member has not joined, unless an earlier request was accepted.
         if !pending.is_resumed && !unanswered {
             pending::undo(config, pending.seal_key);
         }
@@ -177,7 +177,7 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
     keep(config, &token, pending, &request.place, &welcome)
 }
 
-/// Puts everything that came of the request in its place.
+/// Stores the results of a successful join.
 fn keep(
     config: &Config,
     token: &JoinToken,
@@ -222,7 +222,7 @@ fn at(path: &std::path::Path) -> impl FnOnce(io::Error) -> JoinError + use<> {
     move |source| JoinError::File { path, source }
 }
 
-/// Why a token for a node of one name does not do for another.
+/// Returns the error message for a token issued for another node name.
 pub fn wrong_name(expected: &str, name: &str) -> String {
     format!(
         "the join token is for a node called `{expected}`, and this one is `{name}`\n\
@@ -230,7 +230,8 @@ pub fn wrong_name(expected: &str, name: &str) -> String {
     )
 }
 
-/// Old data is never overwritten, and never taken along. `false`: it is a member's that this token let in.
+/// Checks that the directory is usable: existing data is never overwritten or merged. Returns `false` if it already
+/// joined with this token.
 fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
     let folder = &config.data;
     let refuse = |why: String| Err(JoinError::Folder { folder: folder.clone(), why });
@@ -239,7 +240,7 @@ fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
         Err(source) => return Err(JoinError::File { path: folder.clone(), source }),
     };
-    // The root of a new volume has this folder.
+    // The root of a new volume contains this directory.
     if entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found")) {
         return Ok(true);
     }
@@ -264,7 +265,8 @@ fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
     }
 }
 
-/// How this node will be called and reached. A port that was left open is settled now, since the others are told.
+/// Determines this node's name and addresses. An ephemeral port is fixed now, because it is advertised to the other
+/// nodes.
 fn place(config: &Config) -> Result<Place, JoinError> {
     let wrong = |text: &str| JoinError::Place(text.to_owned());
     let node_address = match &config.cluster.advertise {
@@ -277,7 +279,7 @@ fn place(config: &Config) -> Result<Place, JoinError> {
                      cluster.advertise = \"host:port\"",
                 ));
             }
-            // In use, too, is better known before the token is spent.
+            // Also detects an address in use before the token is spent.
             let listener = node::bind(address).map_err(|source| {
                 JoinError::Place(format!(
                     "cannot listen on {address} for other nodes: {source}\nchoose another cluster.listen"
@@ -294,9 +296,10 @@ fn place(config: &Config) -> Result<Place, JoinError> {
     Ok(Place { name: node::node_name(config), node_address, api_address, version, format })
 }
 
-/// Keeps what the node asks with, and gives the key of its own seal, which is where it belongs before anything is asked: that
-/// may be another device than the data's. First it is kept that there will be a key, then it is drawn: whatever a stop leaves
-/// is known for what it is.
+/// Stores the pending request and returns this node's seal key.
+///
+/// The key file is written before any request is sent, since it may be on another device than the data. The intent to
+/// generate a key is stored before the key, so that files left by a crash can be identified.
 fn prepare(
     config: &Config,
     pending: &mut Pending,
@@ -314,8 +317,8 @@ fn prepare(
     Ok(Some(key))
 }
 
-/// The key of this node's own seal: the one in its file, where a fresh one is put if it is wanted. Who asked before has one: the
-/// cluster may know it.
+/// Reads this node's seal key, generating it if needed. A resumed request must reuse its key, which the cluster may
+/// already have.
 fn seal_key(config: &Config, from: SealKey, entropy: &dyn Entropy) -> Result<Secret<[u8; 32]>, JoinError> {
     let path = config.key_file();
     if from != SealKey::Wanted && !path.exists() {
@@ -328,7 +331,8 @@ fn seal_key(config: &Config, from: SealKey, entropy: &dyn Entropy) -> Result<Sec
     keyward_node::key_file::ensure(config, entropy).map_err(|error| JoinError::Place(error.to_string()))
 }
 
-/// Leaf of the answer, and the authorities to trust; the first, which signed the leaf, is the one that the token names.
+/// Decodes the leaf certificate and trusted authorities from the response. The first authority signed the leaf and must
+/// match the token.
 fn certificates(
     token: &JoinToken,
     welcome: &Welcome,
@@ -351,8 +355,8 @@ fn certificates(
     Ok((leaf, trusted))
 }
 
-/// Asks the nodes of the token in turn, and whom they send to, until one of them leads. `unanswered` turns true when one of
-/// them may have let this node in and did not say so.
+/// Sends the request to each address in the token, following redirects, until it reaches the leader. Sets `unanswered`
+/// if a node may have admitted this one without confirming it.
 async fn ask(token: &JoinToken, request: &Join, unanswered: &mut bool) -> Result<Box<Welcome>, JoinError> {
     let mut said = String::new();
     for round in 0..ROUNDS_MAX {
@@ -410,7 +414,7 @@ async fn ask_one(token: &JoinToken, request: &Join, address: &str, unanswered: &
         Ok(Err(error)) => return Err(Failed::Unreachable(explain(&error))),
         Err(_) => return Err(Failed::Unreachable("no answer in time".into())),
     };
-    // One that is busy may find time later for what it took.
+    // A busy node may still process the request later.
     let is_no = !matches!(answer, Answer::Welcome(_) | Answer::Refused { why: Why::Busy, .. });
     *unanswered = was_unanswered || !is_no;
     match answer {
@@ -430,7 +434,7 @@ async fn connect(
     tokio::time::timeout(DIAL_TIMEOUT, dialling).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-/// What a failed connection means for whoever holds a token.
+/// Explains a connection error to the operator.
 fn explain(error: &io::Error) -> String {
     use rustls::CertificateError as Bad;
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());

@@ -1,4 +1,4 @@
-//! A thread's link to the node that leads.
+//! A worker thread's HTTP/2 connection to the leader.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use tokio::time::{Instant, timeout};
 use crate::dialer::dial;
 use crate::tls::{Lane, Trust};
 
-/// Time for reaching the leader, and the pause after that did not work.
+/// Timeout for connecting to the leader, and the delay before retrying after a failure.
 const DIAL_MAX: Duration = Duration::from_secs(1);
 const DIAL_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// How long a link to the leader may be silent before it is asked whether it lives, and how long it may take to say so.
+/// Keep-alive ping interval and timeout.
 const LINK_SILENCE: Duration = Duration::from_secs(1);
-/// Bytes that may be under way on one link, and for one request on it.
+/// HTTP/2 flow control windows per connection and per request.
 pub const LINK_WINDOW_BYTES: u32 = 8 << 20;
 pub const REQUEST_WINDOW_BYTES: u32 = 1 << 20;
 
 /// Sends requests over a link.
 pub type Sender = SendRequest<Body>;
 
-/// The link, opened when it is needed.
+/// A lazily opened connection to the leader.
 #[derive(Default)]
 pub struct LeaderLink {
     link: RefCell<Option<Link>>,
     dialing: tokio::sync::Mutex<()>,
-    /// The leader that could not be reached last, and when.
+    /// Leader ID and time of the last failed connection attempt.
     failed: Cell<Option<(u64, Instant)>>,
 }
 
@@ -39,7 +39,8 @@ struct Link {
 }
 
 impl LeaderLink {
-    /// The link to `leader`, which is at `place`; `None` if it cannot be reached or does not lead any more.
+    /// Returns a sender for `leader`, connecting to the address from `target` if needed. `None` if it is unreachable or
+    /// no longer the leader.
     pub async fn to(
         &self,
         leader: u64,
@@ -53,7 +54,7 @@ impl LeaderLink {
         if let Some(sender) = self.open(leader) {
             return Some(sender);
         }
-        // Whoever waited meanwhile need not find out anew that nobody is there, or that another one leads.
+        // Callers that waited for the lock need not redial an unreachable or former leader.
         let failed_lately = |(node, at): (u64, Instant)| node == leader && at.elapsed() < DIAL_AGAIN_AFTER;
         if !leads() || self.failed.get().is_some_and(failed_lately) {
             return None;

@@ -1,10 +1,10 @@
-//! This node's view of the others: who is a member, how members prove it, and how a new node joins.
+//! Cluster membership as seen by one node: members, mutual authentication and joining.
 //!
-//! Reading order: [`rows`] (the members in the replicated state), `document` (how the node keeps its files), [`authority`] and
-//! [`certificate`] (what makes a member), [`names`] and [`tls`] (how members know each other), [`token`], [`wire`] and
-//! [`join_client`] (how a node becomes one), [`unseal`] (the root key on its way between two nodes), [`node`] (this one),
-//! [`tenure`] (since when it leads), [`listener`] with `movable`, and [`dialer`] (its port, and theirs), [`recovery`] (going on
-//! when most of them are lost), [`discovery`] with `waiting` (nodes that find each other by a list and a secret).
+//! - [`node`] is this node's state, [`rows`] the replicated membership, and [`tenure`] the start of its leadership.
+//! - [`authority`], [`certificate`], [`names`] and [`tls`] authenticate members.
+//! - [`listener`], [`dialer`] and [`leader_link`] handle connections.
+//! - [`token`], [`wire`] and [`join_client`] implement joining, and [`discovery`] automatic bootstrap.
+//! - [`unseal`] transfers the root key between nodes, and [`recovery`] handles loss of quorum.
 
 pub mod authority;
 

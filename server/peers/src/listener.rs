@@ -1,10 +1,9 @@
-//! The node port: whoever comes is let in to one lane, or closed.
+//! The node port: routes each inbound connection by its ALPN protocol, or closes it.
 //!
-//! It has a thread of its own: neither a load of requests nor strangers at the door can delay a heartbeat. That thread reads
-//! as far as the lane. For consensus it makes the handshake, too, and hands whoever is a member to the raft thread;
-//! everything else goes on to a worker of the API, where the handshake is made and the rest is read. What is not TLS, wants
-//! no lane that there is, or shows no certificate where one is due, is counted and closed. The short exchange of
-//! [`discovery`] stays on this thread.
+//! The listener has its own thread, so that neither API load nor unauthenticated connections delay heartbeats. That
+//! thread reads the `ClientHello`. For Raft it also completes the handshake and passes members to the Raft thread, and
+//! it serves the short [`discovery`] exchange itself. Other connections go to an API worker for the handshake.
+//! Connections that are not TLS, name no known protocol or lack a required certificate are counted and closed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,30 +32,30 @@ use crate::tls::Trust;
 
 /// Time for a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after a connection could not be accepted: there is no event for a descriptor that becomes free.
+/// Delay after a failed accept. There is no event for a descriptor becoming free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections at once that have not proven yet who they are; one more, and one of them goes. WHY: members prove it in
-/// milliseconds, and must get in through any crowd.
+/// Maximum unauthenticated connections; beyond it, one is evicted. Members authenticate in milliseconds and must get
+/// through a flood.
 const STRANGERS_MAX: usize = 128;
-/// Connections at once that want to join; one more, and one of them goes.
+/// Maximum concurrent join connections; beyond it, one is evicted.
 const JOINING_MAX: usize = 8;
-/// Connections at once over which members pass requests on: each has one for each of its threads.
+/// Maximum forwarding connections. Each member opens one per thread.
 const LINKS_MAX: usize = 1024;
-/// Connections at once of members that want a new certificate, or to be unsealed.
+/// Maximum member connections for certificate renewal or unsealing.
 const RENEWING_MAX: usize = 16;
 
-/// Places of members, which nobody else can take.
+/// Connection slots reserved for members.
 #[derive(Debug, Default)]
 pub struct Seats {
     links: Arc<AtomicUsize>,
     renewing: Arc<AtomicUsize>,
 }
 
-/// One of them. Freed when it is dropped.
+/// One member connection slot, released on drop.
 #[derive(Debug)]
 pub struct Seat(Arc<AtomicUsize>);
 
-/// Whoever is at the door, or wants to join, and has not proven who it is: nobody must keep all others out.
+/// Bounded set of unauthenticated connections, with eviction so that one source cannot lock out the others.
 #[derive(Debug, Clone)]
 struct Strangers {
     max: usize,
@@ -65,15 +64,16 @@ struct Strangers {
 
 #[derive(Debug, Default)]
 struct Door {
-    /// How many came until now.
+    /// Total number of connections admitted.
     count: u64,
-    /// How many are here, with those that were closed and have not gone yet.
+    /// Current connections, including evicted ones that are not yet dropped.
     here: usize,
-    /// Those who wait, by number: where each comes from, and a handle of its own, since it may be on any thread.
+    /// Evictable connections by number: the source, and a duplicate socket handle since the connection may be on any
+    /// thread.
     waiting: BTreeMap<u64, (IpAddr, Socket)>,
 }
 
-/// One of them. Dropped when it has proven who it is, or is gone.
+/// An unauthenticated connection. Dropped when it authenticates or closes.
 #[derive(Debug)]
 pub struct Stranger {
     strangers: Strangers,
@@ -89,7 +89,7 @@ impl Strangers {
         self.door.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets a connection from `source` wait. If too many do, one is closed that comes from where most come from.
+    /// Admits a connection from `source`. Over the limit, evicts one from the source with the most connections.
     fn admit(&self, source: IpAddr, stream: &impl AsFd, entropy: &dyn Entropy) -> io::Result<Stranger> {
         let handle = SockRef::from(stream).try_clone()?;
         let mut door = self.door();
@@ -103,7 +103,7 @@ impl Strangers {
         if door.waiting.len() > self.max
             && let Some((_, one)) = door.one_of_the_crowd(entropy).and_then(|number| door.waiting.remove(&number))
         {
-            // WHY: it may be closed already.
+            // It may already be closed.
             drop(one.shutdown(Shutdown::Both));
         }
         drop(door);
@@ -112,14 +112,15 @@ impl Strangers {
 }
 
 impl Stranger {
-    /// It has proven who it is: no crowd takes its place any more.
+    /// Marks the connection as authenticated, which exempts it from eviction.
     pub fn recognise(&self) {
         self.strangers.door().waiting.remove(&self.number);
     }
 }
 
 impl Door {
-    /// One of those who come from where most come from. Drawn: who tries again gets through, however many come at once.
+    /// Picks a connection from the busiest sources. The choice is random, so a client that retries eventually gets
+    /// through any flood.
     fn one_of_the_crowd(&self, entropy: &dyn Entropy) -> Option<u64> {
         let mut from = BTreeMap::<_, Vec<_>>::new();
         for (number, (place, _)) in &self.waiting {
@@ -134,7 +135,7 @@ impl Door {
     }
 }
 
-/// What counts as one address: of IPv6 a network of 64 bits, since one machine has all of it.
+/// Groups IPv6 addresses by /64, since one machine can use the whole prefix.
 fn place(source: IpAddr) -> IpAddr {
     match source.to_canonical() {
         IpAddr::V6(address) => IpAddr::from((u128::from(address) >> 64 << 64).to_be_bytes()),
@@ -151,7 +152,7 @@ impl Drop for Stranger {
 }
 
 impl Seats {
-    /// A place for a member that came on `lane`.
+    /// Acquires a slot for a member connection on `lane`.
     fn take(&self, lane: Lane) -> io::Result<Seat> {
         let (seats, max) = if lane == Lane::Api { (&self.links, LINKS_MAX) } else { (&self.renewing, RENEWING_MAX) };
         let taken = seats.fetch_add(1, Ordering::Relaxed);
@@ -166,7 +167,7 @@ impl Drop for Seat {
     }
 }
 
-/// Somebody at the door whose lane is known, on the way to a worker of the API.
+/// An inbound connection of known protocol, to be passed to an API worker.
 pub struct Knock {
     lane: Lane,
     accepted: Accepted,
@@ -181,55 +182,55 @@ impl std::fmt::Debug for Knock {
     }
 }
 
-/// Somebody who was let in by a worker.
+/// A connection whose handshake a worker has completed.
 #[derive(Debug)]
 pub enum Visitor {
     /// A member that forwards requests of its clients.
     Forwarding(MemberConnection),
     /// A node that wants a certificate.
     Joining(JoiningConnection),
-    /// A member that wants to be unsealed.
+    /// A member requesting to be unsealed.
     Sealed(MemberConnection),
 }
 
-/// A connection of a member: over which it forwards requests of its clients, in HTTP/2, or asks to be unsealed.
+/// A member's connection, for forwarding client requests over HTTP/2 or requesting an unseal.
 #[derive(Debug)]
 pub struct MemberConnection {
-    /// The member, as its certificate says. Whether it still is one is to be asked of the state.
+    /// Raft ID from the member's certificate. The caller must check in the state that it is still a member.
     pub peer: u64,
     /// The member's address.
     pub source: IpAddr,
     /// The connection, on the worker's own runtime.
     pub stream: TlsStream<TcpStream>,
-    /// Its place.
+    /// The connection's slot.
     pub seat: Seat,
 }
 
-/// Who wants a certificate, and its place.
+/// The requester of a certificate, and its connection slot.
 #[derive(Debug)]
 pub enum Applicant {
     /// A node that wants to join.
     New(Stranger),
-    /// A member that wants a new one.
+    /// A member renewing its certificate.
     Member(u64, Seat),
 }
 
 /// A connection of a node that wants a certificate.
 #[derive(Debug)]
 pub struct JoiningConnection {
-    /// Who it is.
+    /// The requester.
     pub applicant: Applicant,
-    /// Where it comes from.
+    /// The source address.
     pub source: IpAddr,
     /// The connection.
     pub stream: TlsStream<TcpStream>,
 }
 
 impl Knock {
-    /// Makes the handshake, on the runtime of the worker that calls. A member takes one of `seats`.
+    /// Completes the handshake on the calling worker's runtime. A member takes one of `slots`.
     ///
     /// # Errors
-    /// Whoever it is does not speak TLS as we do, or shows no certificate where one is due.
+    /// The handshake fails, or a required certificate is missing.
     pub async fn admit(self, trust: &Trust, seats: &Seats) -> io::Result<Visitor> {
         let Self { lane, accepted, stream, source, stranger: unknown } = self;
         let handshake = StartHandshake::from_parts(accepted, TcpStream::from_std(stream)?);
@@ -262,7 +263,8 @@ fn stranger() -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, "no certificate of a member of this cluster was shown")
 }
 
-/// The rest of a handshake whose beginning named `lane`, and who the peer is.
+/// Completes a handshake whose `ClientHello` named `lane`. Also returns the peer's Raft ID, if it presented a
+/// certificate.
 async fn shake<S: AsyncRead + AsyncWrite + Unpin>(
     handshake: StartHandshake<S>,
     trust: &Trust,
@@ -281,7 +283,7 @@ async fn shake<S: AsyncRead + AsyncWrite + Unpin>(
     Ok((stream, peer))
 }
 
-/// Serves the port on a thread of its own, until the other side of `ends` is gone.
+/// Serves the port on a thread of its own, until the sender of `shutdown` is dropped.
 ///
 /// # Errors
 /// The thread cannot be started.
@@ -327,7 +329,7 @@ async fn run(
             Err(error) => {
                 cluster.note_closed();
                 tracing::debug!(error = %error, source = %source, "a connection to the node port was closed");
-                // Those that were closed before can go only when it is their turn.
+                // Yield so that the tasks of evicted connections can finish.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -368,13 +370,13 @@ async fn lead_in(
         drop(unknown);
         cluster.refuse_older(trust.shown(stream.get_ref().1.peer_certificates()))?;
         stream.get_mut().0.leave();
-        // Its certificate may outlive its membership by a day. Where that cannot be read it is neither let in nor told
-        // that it was removed: that would end it for good.
+        // A certificate may outlive the membership by a day. If the state is unreadable, neither accept the peer nor
+        // report it as removed, which would stop it permanently.
         let is_gone = store.reader().ok().and_then(|reader| rows::is_gone(&reader, peer).ok());
         let is_gone = is_gone.ok_or_else(|| io::Error::other("the state cannot be read"))?;
         if let Some(barrier) = barrier.upgrade() {
             let (node, stream) = (barrier.node(), Box::new(stream));
-            // From here on Raft bounds it.
+            // Raft's own limits apply from here.
             if is_gone { node.turn_away(peer, stream) } else { node.accept(peer, stream) }
         }
         return Ok(());
@@ -388,7 +390,7 @@ async fn lead_in(
     cluster.hand_on(Knock { lane, accepted, stream, source, stranger: unknown })
 }
 
-/// Whether this node is of a cluster, and whether that has a leader that can let others in.
+/// Returns whether this node is in a cluster, and whether that cluster has a leader that can admit nodes.
 fn membership(cluster: &Cluster, barrier: &Weak<Barrier>, store: &Store) -> io::Result<(bool, bool)> {
     let barrier = barrier.upgrade().ok_or(io::ErrorKind::NotConnected)?;
     let installation = seal::installation(&store.reader().map_err(io::Error::other)?).map_err(io::Error::other)?;
@@ -406,7 +408,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crowd_does_not_keep_others_out() {
+    fn flood_does_not_lock_out_other_sources() {
         let (strangers, entropy) = (Strangers::of(STRANGERS_MAX), SeededEntropy::new(1));
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let come = |source: &str| {
@@ -417,22 +419,22 @@ mod tests {
         let waits = |(_, stranger, _): &(_, Stranger, _)| strangers.door().waiting.contains_key(&stranger.number);
         let elsewhere = [come("2001:db8:0:1::1"), come("192.0.2.1")];
         let one_machine: Vec<_> = (2..2 * STRANGERS_MAX).map(|last| come(&format!("2001:db8::{last:x}"))).collect();
-        assert!(elsewhere.iter().all(waits), "they are not of the crowd");
+        assert!(elsewhere.iter().all(waits), "other sources are not evicted");
         assert_eq!(one_machine.iter().filter(|one| waits(one)).count(), STRANGERS_MAX - elsewhere.len());
         for one in &one_machine {
-            // What was closed ends; what waits was sent nothing.
+            // Evicted connections are closed; the others have received nothing.
             if !waits(one) {
                 assert_eq!((&one.0).read(&mut [0]).unwrap(), 0);
             }
         }
         let caller = std::net::TcpStream::connect(port.local_addr().unwrap()).unwrap();
         let full = strangers.admit("192.0.2.2".parse().unwrap(), &caller, &entropy);
-        assert!(full.is_err(), "those that were closed have not gone yet");
+        assert!(full.is_err(), "evicted connections are not dropped yet");
         let known = one_machine.iter().find(|one| waits(one)).unwrap();
         known.1.recognise();
         assert!(!waits(known));
         drop(one_machine);
-        // From as many places as there are seats: there is no crowd, and still nobody is turned away for good.
+        // With as many sources as slots, no source is the busiest, and a retrying client still gets through.
         let mut everywhere: Vec<_> =
             (0..STRANGERS_MAX).map(|place| come(&format!("2001:db8:1:{place:x}::1"))).collect();
         let got_in = (0..20).filter(|_| {

@@ -1,4 +1,5 @@
-//! A connection that moves from one runtime to another: the handshake is made on one thread, and the rest is said on another.
+//! A TCP stream that can move between runtimes, so that one thread performs the handshake and another uses the
+//! connection.
 
 use std::io;
 use std::pin::Pin;
@@ -7,37 +8,37 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// A stream and where it is.
+/// A TCP stream that can be re-registered with another runtime.
 #[derive(Debug)]
 pub(crate) struct Movable(Place);
 
 #[derive(Debug)]
 enum Place {
-    /// Its events come on this runtime.
+    /// Registered with the runtime that uses it.
     Here(TcpStream),
-    /// It is about to be used elsewhere.
+    /// To be re-registered on next use.
     Leaving(TcpStream),
-    /// It could not be taken over.
+    /// Re-registration failed.
     Lost,
 }
 
 impl Movable {
-    /// A stream that stays until it leaves.
+    /// Wraps a stream, which stays on its runtime until detached.
     pub(crate) fn new(stream: TcpStream) -> Self {
         Self(Place::Here(stream))
     }
 
-    /// From now on it belongs to whichever runtime uses it next.
+    /// Hands the stream to whichever runtime uses it next.
     pub(crate) fn leave(&mut self) {
         if let Place::Here(stream) | Place::Leaving(stream) = std::mem::replace(&mut self.0, Place::Lost) {
             self.0 = Place::Leaving(stream);
         }
     }
 
-    /// The stream, of no runtime.
+    /// Deregisters the stream from its runtime.
     ///
     /// # Errors
-    /// It is lost.
+    /// An earlier move failed.
     pub(crate) fn into_std(self) -> io::Result<std::net::TcpStream> {
         match self.0 {
             Place::Here(stream) | Place::Leaving(stream) => stream.into_std(),
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_on_where_it_is_used_next() {
+    fn stream_moves_to_next_runtime() {
         let (first, second) = (Builder::new_current_thread(), Builder::new_current_thread());
         let runtimes = [first, second].map(|mut builder| builder.enable_all().build().unwrap());
         let [first, second] = runtimes;

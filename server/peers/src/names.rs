@@ -1,26 +1,26 @@
-//! The names in a node's certificate. They hold ids only: what people call a node may change.
+//! Names in node certificates. They contain only IDs, because display names can change.
 
 use keyward_model::Id;
 
-/// What the names of all nodes of all clusters end in. It is no domain of anybody's.
+/// Suffix of all node names. Not a real domain.
 const SUFFIX: &str = "node.keyward";
 
-/// The name that one node proves to have.
+/// The DNS name of one node.
 pub fn of_node(cluster: Id, number: u64) -> String {
     format!("{number:016x}.{}", of_cluster(cluster))
 }
 
-/// The name that every node of the cluster proves to have.
+/// The DNS name shared by all nodes of a cluster.
 pub fn of_cluster(cluster: Id) -> String {
     format!("{}.{SUFFIX}", hex::encode(cluster.0))
 }
 
-/// The node for auditors: its cluster, its id, and how many times it was set up anew.
+/// The URI that identifies a node for auditing: cluster, node ID and incarnation.
 pub fn uri(cluster: Id, node: Id, incarnation: u64) -> String {
     format!("keyward://{}/node/{}/{incarnation}", cluster.to_uuid(), node.to_uuid())
 }
 
-/// The incarnation in what [`uri`] made for a node of `cluster`; `None` for anything else.
+/// Parses the incarnation from a [`uri`] of `cluster`; `None` for anything else.
 pub fn incarnation(text: &str, cluster: Id) -> Option<u64> {
     let rest = text.strip_prefix("keyward://")?.strip_prefix(&cluster.to_uuid())?.strip_prefix("/node/")?;
     let (node, incarnation) = rest.split_once('/')?;
@@ -28,7 +28,7 @@ pub fn incarnation(text: &str, cluster: Id) -> Option<u64> {
     (text == uri(cluster, node, incarnation)).then_some(incarnation)
 }
 
-/// Cluster and number from a name that [`of_node`] made; `None` for any other.
+/// Parses the cluster and Raft ID from an [`of_node`] name; `None` for anything else.
 pub fn parse(name: &str) -> Option<(Id, u64)> {
     let (number, rest) = name.split_once('.')?;
     let (cluster, suffix) = rest.split_once('.')?;
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_spelling() {
+    fn parses_only_canonical_names() {
         let (cluster, number) = (Id([0xab; 16]), 0x17);
         let name = of_node(cluster, number);
         assert_eq!(parse(&name), Some((cluster, number)));

@@ -1,4 +1,4 @@
-//! This node among its peers: who it is, what it shows, and its port for them.
+//! This node's cluster state: identity, certificate and node port.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,23 +35,23 @@ use crate::unseal::turns::Turns;
 use crate::wire::Place;
 use crate::{certificate, listener, tls};
 
-/// Connections that may wait to be accepted on the node port.
+/// Accept backlog of the node port.
 const BACKLOG: i32 = 128;
-/// Connections that may wait for one worker.
+/// Maximum connections queued for one worker.
 const KNOCKS_MAX: usize = 64;
-/// Wrong join tokens from one address in one minute after which it has to wait for the next.
+/// Invalid join tokens allowed per source address per minute.
 const WRONG_PER_MINUTE_MAX: u32 = 10;
-/// Addresses whose wrong tries are remembered.
+/// Maximum number of source addresses tracked for invalid tokens.
 const SOURCES_MAX: usize = 1024;
-/// Starts before this one that are remembered because they did not hear which incarnation they are. WHY: any of them may be
-/// the one that its row names, and a node is started again and again while nobody leads. All of them fit into one request.
+/// Maximum number of stored nonces of earlier starts whose incarnation was never confirmed. The node's row may name any
+/// of them, and a node can restart many times while there is no leader. They all fit in one request.
 const STARTS_MAX: usize = 1024;
-/// Nodes whose newest incarnation is remembered.
+/// Maximum number of nodes whose latest incarnation is tracked.
 const SHOWN_MAX: usize = 1024;
-/// How often it is said that a member is of another cluster now.
+/// Minimum interval between log messages about a member that now belongs to another cluster.
 const SAID_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// This node among its peers.
+/// This node's cluster state.
 pub struct Cluster {
     subject: Me,
     name: String,
@@ -65,78 +65,78 @@ pub struct Cluster {
     turn: AtomicUsize,
     closed: AtomicU64,
     wrong: Mutex<BTreeMap<IpAddr, (i64, u32)>>,
-    /// Members whose place was found taken by others, and when that was last said.
+    /// Members whose address is served by a node of another cluster, and when that was last logged.
     estranged: Mutex<BTreeMap<u64, Instant>>,
-    /// The newest incarnation that each node was seen to have a certificate of.
+    /// The latest incarnation seen in each node's certificate.
     shown: Mutex<BTreeMap<u64, u64>>,
     nudge: Notify,
     start: Mutex<Start>,
-    /// Places of members that came through the node port, but for Raft's.
+    /// Slots for member connections on the node port, other than Raft's.
     pub seats: Seats,
-    /// How often members asked to be unsealed.
+    /// Rate limit for members' unseal requests.
     pub turns: Turns,
-    /// Whether people sealed this node.
+    /// Whether this node was sealed manually.
     pub hold: Hold,
-    /// Since when this node leads.
+    /// Start of this node's leadership.
     pub tenure: Tenure,
-    /// Whether this start of the node has done with asking others to unseal it: it does not begin again.
+    /// Whether this process has finished requesting a peer unseal. It does not start again.
     pub done_asking: AtomicBool,
-    /// It was made the only one of a cluster whose majority is lost, and has not done all of that yet.
+    /// Unfinished recovery from loss of quorum, which made this node the only member.
     recovery: ArcSwapOption<Recovery>,
-    /// One at a time makes this node one of several, or exchanges its certificate.
+    /// Serialises turning this node into a cluster member and replacing its certificate.
     pub changing: tokio::sync::Mutex<()>,
 }
 
-/// The node's identity, without what signs its audit trail.
+/// The node's identity, without its audit key.
 #[derive(Debug, Clone, Copy)]
 struct Me {
     node: Id,
     number: u64,
 }
 
-/// Which start of the node this is.
+/// Incarnation state of this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Start {
-    /// The incarnation that the folder knows.
+    /// The incarnation stored on disk.
     incarnation: u64,
-    /// What this start drew to get the next one; `None` once it has it.
+    /// Nonce with which this start requests the next incarnation; `None` once assigned.
     wants: Option<String>,
-    /// What starts before drew that did not hear whether they got theirs.
+    /// Nonces of earlier starts that received no response.
     before: Vec<String>,
 }
 
-/// What `cluster.json` says.
+/// Content of `cluster.json`.
 #[derive(Debug, Serialize, Deserialize)]
 struct File {
     format: u32,
     cluster: String,
-    /// How many times the node was started, as its cluster counts.
+    /// Number of times the node has started, as counted by the cluster.
     #[serde(default = "first")]
     incarnation: u64,
-    /// What starts drew to get the next incarnation, of which none heard that it has it. The newest last.
+    /// Nonces of starts whose incarnation was never confirmed, newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     starts: Vec<String>,
-    /// The token that let the node in: whoever comes with it again has what it wanted.
+    /// ID of the token that admitted the node. Joining again with it is a no-op.
     joined_with: Option<String>,
-    /// The port that was given when any would do: the others know it.
+    /// The ephemeral port that was assigned, stored because other nodes use it.
     port: Option<u16>,
 }
 
-/// Why a node does not know its place.
+/// An error loading or storing the node's cluster state.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Certificate or key.
+    /// The certificate or key is unusable.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// A file holds something else.
+    /// A file has invalid content.
     #[error("{0}")]
     Content(String),
     /// The authority's certificate cannot be used.
@@ -145,7 +145,7 @@ pub enum ClusterError {
 }
 
 impl Cluster {
-    /// The node of this data folder. If it is one of several, it knows its certificate and the authority to trust.
+    /// Loads the state from the data directory. For a cluster member, this includes its certificate and trusted authorities.
     ///
     /// # Errors
     /// A file is missing or damaged.
@@ -208,10 +208,10 @@ impl Cluster {
         })
     }
 
-    /// The same for a node that serves: it finds the peers that its configuration lists.
+    /// Enables discovery of the configured peers, for a serving node.
     ///
     /// # Errors
-    /// It is not among them, or their secret cannot be read.
+    /// This node is not listed among them, or the secret cannot be read.
     pub fn with_discovery(self, config: &Config) -> Result<Self, ClusterError> {
         Ok(Self { discovery: Discovery::of(config)?, ..self })
     }
@@ -221,26 +221,26 @@ impl Cluster {
         self.subject.node
     }
 
-    /// The number that Raft knows it by.
+    /// The node's Raft ID.
     pub fn number(&self) -> u64 {
         self.subject.number
     }
 
-    /// How many times it was started, as far as it knows.
+    /// The node's last known incarnation (start count).
     pub fn incarnation(&self) -> u64 {
         self.start().incarnation
     }
 
-    /// Whether this start has an incarnation of its own.
+    /// Whether this start has been assigned an incarnation.
     pub fn has_incarnation(&self) -> bool {
         self.start().wants.is_none()
     }
 
-    /// What this start has and wants: its incarnation; until it has one of its own what it drew for the next; and what starts
-    /// before drew. All that is in the folder before it is asked with, so that the answer can be lost.
+    /// Returns the current incarnation, this start's nonce (until it is assigned an incarnation), and the nonces of
+    /// earlier starts. They are persisted first, so a lost response is harmless.
     ///
     /// # Errors
-    /// It cannot be kept.
+    /// The file cannot be written.
     pub fn asks_with(&self) -> Result<(u64, Option<String>, Vec<String>), ClusterError> {
         let Start { incarnation, wants, before } = self.start();
         if let Some(wants) = &wants {
@@ -251,10 +251,10 @@ impl Cluster {
         Ok((incarnation, wants, before))
     }
 
-    /// This start has this incarnation.
+    /// Stores the incarnation assigned to this start.
     ///
     /// # Errors
-    /// It cannot be kept.
+    /// The file cannot be written.
     pub fn incarnate(&self, incarnation: u64) -> Result<(), ClusterError> {
         File::change(&self.folder, |file| (file.incarnation, file.starts) = (incarnation, Vec::new()))?;
         let start = Start { incarnation, wants: None, before: Vec::new() };
@@ -266,7 +266,7 @@ impl Cluster {
         self.start.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// What people call it.
+    /// The node's display name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -277,18 +277,18 @@ impl Cluster {
         Subject { cluster, node, number, incarnation: self.incarnation() }
     }
 
-    /// The nodes that its configuration lists, if it does.
+    /// The discovery state, if `cluster.peers` is set.
     pub fn discovery(&self) -> Option<&Discovery> {
         self.discovery.as_ref()
     }
 
-    /// What it shows and whom it believes; `None` as long as it is alone.
+    /// The node's certificate and trusted authorities; `None` for a standalone node.
     pub fn trust(&self) -> Option<Arc<Trust>> {
         self.trust.load_full()
     }
 
-    /// What an empty log means: for a member, that its leader will call. But for one that was called before, that its log was
-    /// lost, and with it what its vote and its acknowledgements stood for.
+    /// Returns how Raft should treat an empty log. A new member waits for its leader. A member that has run before must
+    /// refuse to start: it has lost its log, and with it its vote and acknowledged entries.
     pub fn fresh(&self) -> Fresh {
         match self.trust.load().is_some() {
             true if self.incarnation() > FIRST_INCARNATION => Fresh::Refuse,
@@ -297,12 +297,12 @@ impl Cluster {
         }
     }
 
-    /// The recovery from a lost majority that this node has to finish before it serves anything.
+    /// The recovery from loss of quorum that this node must finish before serving requests.
     pub fn recovery(&self) -> Option<Arc<Recovery>> {
         self.recovery.load_full()
     }
 
-    /// Whether there is one. Asked for every request.
+    /// Whether a recovery is in progress. Checked on every request.
     pub fn is_recovering(&self) -> bool {
         self.recovery.load().is_some()
     }
@@ -312,7 +312,7 @@ impl Cluster {
         self.recovery.load().as_ref()?.restore
     }
 
-    /// Begins one while the node runs. It serves nothing from now on.
+    /// Begins a recovery on a running node, which stops serving requests.
     ///
     /// # Errors
     /// The marker file cannot be written.
@@ -335,17 +335,17 @@ impl Cluster {
         }
     }
 
-    /// It is finished.
+    /// Marks the recovery as finished.
     ///
     /// # Errors
-    /// The file that says otherwise cannot be removed.
+    /// The marker file cannot be removed.
     pub fn recovered(&self) -> Result<(), ClusterError> {
         Recovery::forget(&self.folder)?;
         self.recovery.store(None);
         Ok(())
     }
 
-    /// Connections to the node port that were closed because whoever came could not be let in.
+    /// Number of rejected connections to the node port.
     pub fn closed(&self) -> u64 {
         self.closed.load(Ordering::Relaxed)
     }
@@ -354,10 +354,10 @@ impl Cluster {
         self.closed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Opens the node port, if it is not open. Says where it listens.
+    /// Opens the node port if needed, and returns its address.
     ///
     /// # Errors
-    /// The address is in use or not this machine's.
+    /// The address is in use or not local.
     pub fn open(self: &Arc<Self>, barrier: &Arc<Barrier>, store: &Store) -> io::Result<SocketAddr> {
         let mut bound = self.bound.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(address) = *bound {
@@ -367,7 +367,7 @@ impl Cluster {
         let address = listener.local_addr()?;
         let (open, ends) = oneshot::channel();
         listener::start(Arc::clone(self), Arc::downgrade(barrier), store.clone(), listener, ends)?;
-        // The port is open for as long as the node lives: what its runtime was given goes with it.
+        // Keep the port open for the life of the node: this task is dropped with its runtime.
         barrier.node().spawn(async move {
             let _open: oneshot::Sender<()> = open;
             std::future::pending().await
@@ -377,10 +377,10 @@ impl Cluster {
         Ok(address)
     }
 
-    /// Where others reach this node: as configured, or where it listens.
+    /// Returns the advertised address, or else the listen address.
     ///
     /// # Errors
-    /// It listens on all addresses, and nobody said which of them others can use; or it does not listen.
+    /// The listen address is a wildcard and `cluster.advertise` is not set.
     pub fn address(&self) -> Result<String, StateError> {
         if let Some(address) = &self.advertise {
             return Ok(address.clone());
@@ -395,19 +395,19 @@ impl Cluster {
         Ok(bound.to_string())
     }
 
-    /// How the node is called and reached, with `api` the URL of its API.
+    /// Returns the node's name and addresses, with `api` as its API URL.
     ///
     /// # Errors
-    /// As [`Cluster::address`].
+    /// Same as [`Cluster::address`].
     pub fn place(&self, api: String) -> Result<Place, StateError> {
         let (version, format) = (Some(build::VERSION.to_owned()), Some(build::FORMAT));
         Ok(Place { name: self.name.clone(), node_address: self.address()?, api_address: api, version, format })
     }
 
-    /// Keeps a certificate on the disk and shows it from now on. For a node that was alone this makes it one of several.
+    /// Stores a certificate and starts presenting it. A standalone node thereby becomes a cluster member.
     ///
     /// # Errors
-    /// It cannot be kept, or not be used.
+    /// The certificate cannot be stored or used.
     pub fn establish(
         &self,
         held: Held,
@@ -428,10 +428,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Trusts these authorities from now on; the one that signed this node's certificate must be among them.
+    /// Replaces the trusted authorities, which must include the issuer of this node's certificate.
     ///
     /// # Errors
-    /// That cannot be kept, or one is no authority.
+    /// They cannot be stored, or one is not a valid CA certificate.
     pub fn trust_in(&self, trusted: &[CertificateDer<'static>]) -> Result<(), ClusterError> {
         let Some(trust) = self.trust() else { return Ok(()) };
         let changed = Trust::new((*trust.held()).clone(), trusted)?;
@@ -440,17 +440,17 @@ impl Cluster {
         Ok(())
     }
 
-    /// For a worker of the API: where those come in that are not for Raft.
+    /// Registers an API worker and returns its queue of inbound non-Raft connections.
     pub fn doorbell(&self) -> mpsc::Receiver<Knock> {
         let (sender, receiver) = mpsc::channel(KNOCKS_MAX);
         self.workers.write().unwrap_or_else(PoisonError::into_inner).push(sender);
         receiver
     }
 
-    /// Hands somebody to the next worker.
+    /// Passes a connection to the next worker.
     ///
     /// # Errors
-    /// All workers have too much to do, or there is none (any more).
+    /// That worker's queue is full, or there are no workers.
     pub(crate) fn hand_on(&self, knock: Knock) -> io::Result<()> {
         let workers = self.workers.read().unwrap_or_else(PoisonError::into_inner);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
@@ -459,17 +459,17 @@ impl Cluster {
         worker.ok_or_else(busy)?.try_send(knock).map_err(|_| busy())
     }
 
-    /// The members are to be looked at now.
+    /// Requests an immediate membership check.
     pub fn nudge(&self) {
         self.nudge.notify_one();
     }
 
-    /// Comes back when the members are to be looked at.
+    /// Waits until a membership check is requested.
     pub async fn nudged(&self) {
         self.nudge.notified().await;
     }
 
-    /// Says, if that is why the member `number` could not be reached, that it is of another cluster now.
+    /// Logs an error if member `number` was unreachable because it now belongs to another cluster.
     pub(crate) fn note_unreached(&self, number: u64, address: &str, error: &io::Error) {
         if !tls::is_of_another_authority(error) {
             return;
@@ -489,13 +489,13 @@ impl Cluster {
         );
     }
 
-    /// Makes sure that whoever shows this certificate for consensus is the newest start of its node that was seen.
+    /// Rejects a Raft peer whose certificate has an older incarnation than the latest seen for that node.
     ///
-    /// WHY: not held against the node's row. That has the next incarnation before the node hears of it, and one that did not
-    /// hear, since the leader died, may be the only one that the others can elect.
+    /// The node's row is not consulted. It gets the next incarnation before the node learns of it, and a node that
+    /// missed the response because the leader died may be the only electable one.
     ///
     /// # Errors
-    /// Another process of the node showed a later one: this is a copy of it.
+    /// Another process of that node presented a later incarnation, so this peer is a copy.
     pub(crate) fn refuse_older(&self, shown: Option<Facts>) -> io::Result<()> {
         let Facts { number, incarnation, .. } = shown.ok_or(io::ErrorKind::PermissionDenied)?;
         let mut newest = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
@@ -516,7 +516,7 @@ impl Cluster {
         wrong.get(&source).is_none_or(|(minute, count)| *minute != now_s / 60 || *count < WRONG_PER_MINUTE_MAX)
     }
 
-    /// Notes that `source` came with a token that is none.
+    /// Records an invalid join token from `source`.
     pub fn note_wrong(&self, source: IpAddr, now_s: i64) {
         let mut wrong = self.wrong.lock().unwrap_or_else(PoisonError::into_inner);
         let minute = now_s / 60;
@@ -534,7 +534,7 @@ impl std::fmt::Debug for Cluster {
 }
 
 impl File {
-    /// Writes the file with a change; does nothing where there is none.
+    /// Applies `change` to the file, if it exists.
     fn change(folder: &Path, change: impl FnOnce(&mut Self)) -> Result<(), ClusterError> {
         let Some(mut file) = Self::read(folder)? else { return Ok(()) };
         change(&mut file);
@@ -552,8 +552,8 @@ impl File {
     }
 }
 
-/// The cluster that a data folder belongs to, and the id in hex of the token that let it in, if one did; `None` if it is of
-/// a node alone.
+/// Returns the cluster ID of a data directory and the hex ID of the token that admitted it, if any. `None` for a
+/// standalone node.
 ///
 /// # Errors
 /// The file cannot be read.
@@ -561,10 +561,10 @@ pub fn cluster_of(data: &Path) -> Result<Option<(String, Option<String>)>, Clust
     Ok(File::read(&data.join("cluster"))?.map(|file| (file.cluster, file.joined_with)))
 }
 
-/// Makes sure that a node which asked to be let in has got everything.
+/// Checks that no join is left unfinished.
 ///
 /// # Errors
-/// It has not.
+/// The node requested to join and stopped before completing it.
 pub fn refuse_unfinished(data: &Path) -> Result<(), ClusterError> {
     if !pending::is_kept(data) {
         return Ok(());
@@ -580,8 +580,8 @@ pub fn refuse_unfinished(data: &Path) -> Result<(), ClusterError> {
     )))
 }
 
-/// Notes in the folder that the node is one of a cluster, as which incarnation, and which token let it in. What starts drew
-/// that did not hear which incarnation they are stays: the next one has to say it.
+/// Stores the node's cluster, incarnation and join token ID. Nonces of unconfirmed starts are preserved, because the
+/// next start must send them.
 ///
 /// # Errors
 /// The file cannot be written.
@@ -601,15 +601,16 @@ const fn first() -> u64 {
     FIRST_INCARNATION
 }
 
-/// Makes a folder of the node.
+/// Creates a private directory.
 ///
 /// # Errors
-/// It cannot be made.
+/// It cannot be created.
 pub(crate) fn make_folder(path: &Path) -> Result<(), ClusterError> {
     files::make_folder(path).map_err(|source| ClusterError::File { path: path.to_owned(), source })
 }
 
-/// Where the node listens for others: as configured, or beside the API. Where the API takes any port, so does it.
+/// The node port's listen address: as configured, or the API port plus one. If the API port is ephemeral, so is this
+/// one.
 pub(crate) fn wanted_address(config: &Config) -> SocketAddr {
     config.cluster.listen.unwrap_or_else(|| {
         let mut address = config.listen.address;
@@ -620,7 +621,7 @@ pub(crate) fn wanted_address(config: &Config) -> SocketAddr {
     })
 }
 
-/// What the node is called: as configured, or as the host is.
+/// The node's name: as configured, or the host name.
 pub(crate) fn node_name(config: &Config) -> String {
     config.cluster.node_name.clone().unwrap_or_else(|| {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -637,7 +638,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Which cluster the node belongs to, and how far it is.
+/// File with the node's cluster ID and incarnation.
 const FILE: &str = "cluster.json";
 
 #[cfg(test)]
@@ -653,7 +654,7 @@ mod tests {
     use crate::wire::{Renew, VERSION_BYTES_MAX};
 
     #[test]
-    fn an_earlier_start_than_one_that_was_seen_is_a_copy() {
+    fn rejects_older_incarnation() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().to_owned(), ..Config::default() };
         let entropy = keyward_model::SeededEntropy::new(1);
@@ -670,7 +671,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_whose_answer_was_lost_is_known_after_many_more() {
+    fn lost_incarnation_response_survives_restarts() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().to_owned(), ..Config::default() };
         let entropy = keyward_model::SeededEntropy::new(1);
@@ -683,7 +684,7 @@ mod tests {
         let csr = STANDARD.encode(applicant.csr());
         first.establish(applicant.receive(leaf, trusted[0].clone()).unwrap(), &trusted, &file).unwrap();
 
-        // The leader gave it the next incarnation, and died with the answer.
+        // The leader assigned the next incarnation and died before responding.
         let (incarnation, start_of_first, _) = first.asks_with().unwrap();
         let row = NodeRow { incarnation: incarnation + 1, start: start_of_first, ..NodeRow::sample(1, "h:1") };
         for starts in 1..=20 {
@@ -691,9 +692,9 @@ mod tests {
             let next = row.incarnation_for(incarnation, start.as_deref(), &before);
             assert_eq!(next, Some(row.incarnation + 1), "{starts}");
         }
-        // A copy from before all of them says none of what they drew.
+        // A copy made before these starts has none of their nonces.
         assert_eq!(row.incarnation_for(incarnation, Some("other"), &[]), None);
-        // All that can be remembered fits into one request.
+        // The maximum number of nonces fits in one request.
         File::change(&first.folder, |file| file.starts = vec!["d".repeat(32); STARTS_MAX + 1]).unwrap();
         let (incarnation, start, before) = start().asks_with().unwrap();
         let place = Place {
@@ -708,12 +709,12 @@ mod tests {
     }
 
     #[test]
-    fn what_a_start_drew_stays_until_it_has_its_incarnation() {
+    fn nonces_persist_until_incarnation_is_assigned() {
         let folder = tempfile::tempdir().unwrap();
         let cluster = Id([7; 16]);
         write_state(folder.path(), (cluster, 4), None, None).unwrap();
         File::change(folder.path(), |file| file.starts = vec!["drawn".into()]).unwrap();
-        // Another authority's certificate comes; a stop comes before the incarnation is kept.
+        // A certificate from another authority arrives, and the node stops before storing the incarnation.
         write_state(folder.path(), (cluster, 4), Some(8201), None).unwrap();
         let file = File::read(folder.path()).unwrap().unwrap();
         assert_eq!((file.incarnation, file.port, file.starts), (4, Some(8201), vec!["drawn".to_owned()]));

@@ -1,5 +1,5 @@
-//! A request to join that was made, kept until everything that came of it is on the disk: whoever asks again asks as the
-//! same node, with the same key, and is told the same.
+//! A pending join request, stored until its results are on disk. A retry uses the same identity and key, and gets the
+//! same response.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -17,29 +17,29 @@ use crate::certificate::Applicant;
 use crate::join_client::JoinError;
 use crate::node::ClusterError;
 
-/// What the node asks with.
+/// The data of a join request.
 pub(crate) struct Pending {
-    /// The cluster that it asks.
+    /// The cluster to join.
     pub(crate) cluster: Id,
-    /// Who it will be.
+    /// The node's future identity.
     pub(crate) identity: Drafted,
     /// Its key, and the request for a certificate.
     pub(crate) applicant: Applicant,
-    /// Where the key of its own key-file seal came from, if it has one. The key itself is in its file.
+    /// Origin of the node's key-file seal key, if it has one. The key itself is in the key file.
     pub(crate) seal_key: Option<SealKey>,
-    /// It was read from the folder, and the cluster may know it already.
+    /// Whether the request was loaded from disk, so the cluster may already have seen it.
     pub(crate) is_resumed: bool,
 }
 
-/// Where the key in the key file came from.
+/// Origin of the key in the key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum SealKey {
-    /// Somebody had put it there.
+    /// Provided by the operator.
     Given,
-    /// It is about to be drawn: nothing was asked with it yet.
+    /// About to be generated; no request has used it yet.
     Wanted,
-    /// It was drawn for the request, and goes with it.
+    /// Generated for the request, and removed if that is rolled back.
     Drawn,
 }
 
@@ -53,7 +53,7 @@ struct File {
     node: Id,
     #[serde(with = "secret_text")]
     audit_key: Secret<String>,
-    /// PEM: the private key of the certificate that is asked for.
+    /// PEM private key for the requested certificate.
     #[serde(with = "secret_text")]
     key: Secret<String>,
     /// PKCS #10 request, base64.
@@ -63,7 +63,7 @@ struct File {
 }
 
 impl SealKey {
-    /// Which one a node of this configuration asks with, if with any.
+    /// Returns the key origin for this configuration, or `None` without a key-file seal.
     pub(crate) fn wanted(config: &Config) -> Option<Self> {
         match config.seal.kind {
             SealKind::KeyFile if config.key_file().exists() => Some(Self::Given),
@@ -72,25 +72,25 @@ impl SealKey {
         }
     }
 
-    /// Removes the key file of a node that has no use for it, if it was made for this.
+    /// Removes an unneeded key file, unless the operator provided it.
     pub(crate) fn discard(self, config: &Config) {
         if self != Self::Given && fs::remove_file(config.key_file()).is_ok() {
-            drop(fs::remove_dir(config.data.join("seal"))); // it may be elsewhere, or hold anything else
+            drop(fs::remove_dir(config.data.join("seal"))); // may be absent or not empty
         }
     }
 }
 
 impl Pending {
-    /// A new one.
+    /// Generates a new request.
     ///
     /// # Errors
-    /// The library refused.
+    /// Key generation failed.
     pub(crate) fn draw(cluster: Id, seal_key: Option<SealKey>, entropy: &dyn Entropy) -> Result<Self, JoinError> {
         let (identity, applicant) = (Identity::draft(entropy), Applicant::new()?);
         Ok(Self { cluster, identity, applicant, seal_key, is_resumed: false })
     }
 
-    /// The one in the data folder; `None` if there is none.
+    /// Reads the request from the data directory; `None` if there is none.
     ///
     /// # Errors
     /// It cannot be read.
@@ -117,7 +117,7 @@ impl Pending {
         Ok(Some(Self { cluster: file.cluster, identity, applicant, seal_key, is_resumed }))
     }
 
-    /// Keeps it in the data folder. Durable when this comes back.
+    /// Durably stores the request in the data directory.
     ///
     /// # Errors
     /// It cannot be written.
@@ -138,12 +138,12 @@ impl Pending {
     }
 }
 
-/// Whether a request is kept in the data folder that nothing has come of.
+/// Whether the data directory holds a pending request.
 pub fn is_kept(data: &Path) -> bool {
     path(data).exists()
 }
 
-/// Forgets the request: everything that came of it is on the disk.
+/// Removes the request once its results are on disk.
 ///
 /// # Errors
 /// The file cannot be removed.
@@ -152,7 +152,7 @@ pub(crate) fn forget(data: &Path) -> io::Result<()> {
     fs::File::open(data.join(FOLDER))?.sync_all()
 }
 
-/// Forgets the request of a node that was refused, and the key and the folders that were made for it.
+/// Removes a rejected request, along with the key and directories created for it.
 pub(crate) fn undo(config: &Config, seal_key: Option<SealKey>) {
     let data = &config.data;
     let forgotten = forget(data);
@@ -161,11 +161,11 @@ pub(crate) fn undo(config: &Config, seal_key: Option<SealKey>) {
             seal_key.discard(config);
         }
         sweep(data);
-        drop(fs::remove_dir(data)); // as long as it holds nothing else
+        drop(fs::remove_dir(data)); // only if empty
     }
 }
 
-/// Removes what is left where a request was about to be kept and never was. A folder that holds anything else stays.
+/// Removes the leftovers of a partially written request. A directory with other content is not removed.
 pub(crate) fn sweep(data: &Path) {
     drop(fs::remove_file(path(data).with_extension("json.new")));
     drop(fs::remove_dir(data.join(FOLDER)));
@@ -180,7 +180,7 @@ fn path(data: &Path) -> PathBuf {
     data.join(FOLDER).join("joining.json")
 }
 
-/// The node's folder in the data folder.
+/// The cluster directory inside the data directory.
 const FOLDER: &str = "cluster";
 
 #[cfg(test)]
@@ -192,7 +192,7 @@ mod tests {
     use crate::token::JoinToken;
 
     #[test]
-    fn who_asks_again_is_the_same_node_with_the_same_key() {
+    fn retry_uses_same_identity_and_key() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().join("data"), ..Config::default() };
         let data = config.data.clone();
@@ -216,7 +216,7 @@ mod tests {
         assert!(!data.exists(), "nothing is left of it");
     }
 
-    /// Joins with a token of a cluster that nobody answers for.
+    /// Tries to join with a token for an unreachable cluster.
     fn in_vain(config: &Config) -> JoinError {
         let (clock, entropy) = (keyward_model::ManualClock::new(keyward_model::Timestamp(0)), SeededEntropy::new(1));
         let expires = keyward_model::Timestamp(0).plus_seconds(60);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_a_stop_leaves_before_the_request_is_gone_on_with() {
+    fn join_recovers_from_crash_before_request() {
         let folder = tempfile::tempdir().unwrap();
         let config = Config { data: folder.path().join("data"), ..Config::default() };
         let kept = || {
@@ -245,12 +245,12 @@ mod tests {
             leave();
             let error = in_vain(&config);
             assert!(matches!(error, JoinError::Unreachable(_)), "{what}: {error}");
-            assert!(!config.data.exists(), "{what}: nobody was reached, nothing is left");
+            assert!(!config.data.exists(), "{what}: an unreachable cluster leaves no files");
         }
     }
 
     #[test]
-    fn a_request_that_cannot_be_kept_leaves_nothing() {
+    fn failed_save_leaves_no_files() {
         let folder = tempfile::tempdir().unwrap();
         let mut config = Config { data: folder.path().join("data"), ..Config::default() };
         fs::write(folder.path().join("file"), "").unwrap();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_somebody_put_there_stays() {
+    fn operator_key_survives_rollback() {
         let folder = tempfile::tempdir().unwrap();
         let mut config = Config { data: folder.path().join("data"), ..Config::default() };
         config.seal.key_file = Some(folder.path().join("key"));

@@ -1,9 +1,9 @@
-//! Going on alone when the majority of a cluster is lost for good.
+//! Recovery as a single node after permanent loss of quorum.
 //!
-//! In two parts. [`offline`], on the stopped node: it says what is known, records that it is done, and makes this node the
-//! only member in its own log. [`finish`], at the next start, as soon as the node is unsealed and before it serves
-//! anything: the cluster gets a new id and a new node authority, and the others' rows go. In between stands a file that
-//! keeps the node to itself.
+//! Recovery has two steps. The offline step, on the stopped node, reports what is known, records the recovery, and
+//! makes this node the only member in its log. The second runs at the next start, after unsealing and before serving:
+//! the cluster gets a new ID and node authority, and the other nodes' rows are removed. In between, the marker file
+//! defined here isolates the node.
 
 use std::fs;
 use std::path::Path;
@@ -15,26 +15,26 @@ use serde::{Deserialize, Serialize};
 use super::document;
 use crate::node::{ClusterError, make_folder};
 
-/// That a recovery was begun on this node and is not finished.
+/// Marker for an unfinished recovery on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Recovery {
     format: u32,
-    /// The id that the cluster gets: whoever knows it by the old one is not of it.
+    /// The new cluster ID. Nodes with the old ID are not members.
     #[serde(with = "crate::uuid")]
     pub cluster: Id,
-    /// When it was begun.
+    /// Start time.
     pub at: Timestamp,
     /// Index of the last entry that this node had; 0 for none.
     pub index: u64,
     /// Its term.
     pub term: u64,
-    /// If the state comes from a backup, which is installed at `index`.
+    /// Set if the state comes from a backup, which is installed at `index`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Restore>,
 }
 
-/// What is left to do for a state that comes from a backup.
+/// Remaining work after installing a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Restore {
@@ -52,12 +52,12 @@ impl Recovery {
         Self { format: document::FORMAT, cluster, at, index, term, restore: None }
     }
 
-    /// The same for a state that comes from a backup.
+    /// Marks the recovery as a restore from a backup.
     pub fn restoring(self, restore: Restore) -> Self {
         Self { restore: Some(restore), ..self }
     }
 
-    /// Reads it from the node's folder; `None` if none is under way.
+    /// Reads the marker; `None` if no recovery is in progress.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -65,7 +65,7 @@ impl Recovery {
         document::read(&folder.join(FILE))
     }
 
-    /// Notes in the node's folder that it is under way.
+    /// Writes the marker file.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -76,7 +76,7 @@ impl Recovery {
         files::write_private(&path, &text).map_err(|source| ClusterError::File { path, source })
     }
 
-    /// Notes that it is done.
+    /// Removes the marker file.
     ///
     /// # Errors
     /// The file cannot be removed.
@@ -87,7 +87,7 @@ impl Recovery {
     }
 }
 
-/// The file's name.
+/// Name of the marker file.
 const FILE: &str = "recovery.json";
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_under_way_until_it_is_forgotten() {
+    fn marker_persists_until_removed() {
         let data = tempfile::tempdir().unwrap();
         let folder = data.path().join("cluster");
         assert_eq!(Recovery::read(&folder).unwrap(), None);
@@ -105,6 +105,6 @@ mod tests {
         Recovery::forget(&folder).unwrap();
         assert_eq!(Recovery::read(&folder).unwrap(), None);
         fs::write(folder.join(FILE), "{").unwrap();
-        assert!(Recovery::read(&folder).is_err(), "what cannot be read is not taken for nothing");
+        assert!(Recovery::read(&folder).is_err(), "a corrupt marker is not treated as absent");
     }
 }

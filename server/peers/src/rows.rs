@@ -1,7 +1,7 @@
-//! The cluster in the replicated state: its node authority, its members, and the join tokens that wait for a node.
+//! Cluster data in the replicated state: the node authority, members and pending join tokens.
 //!
-//! Rows of [`Table::Config`], in JSON. They are readable while sealed, since a node has to know its peers before anybody
-//! unsealed it; what must stay secret in them is wrapped by the root key.
+//! These are JSON rows of [`Table::Config`]. They are readable while sealed, because a node needs its peers before it
+//! is unsealed. Secret fields are wrapped by the root key.
 
 use keyward_model::{Id, Table, Timestamp};
 pub use keyward_node::config::MEMBERS_MAX;
@@ -13,16 +13,16 @@ use serde::{Deserialize, Serialize};
 
 /// The row of the node authority.
 const AUTHORITY: &[u8] = b"cluster/ca";
-/// Rows of members: the prefix, then the node's number in 16 hex digits.
+/// Key prefix of member rows, followed by the Raft ID in 16 hex digits.
 const NODE: &str = "cluster/node/";
-/// Rows of those who were members, in the same way: their numbers never come back.
+/// Key prefix of removed members, in the same form. Their IDs are never reused.
 const GONE: &str = "cluster/gone/";
 /// Rows of join tokens: the prefix, then the token's id in hex.
 const JOIN: &str = "cluster/join/";
 
-/// Rows of members that there can be: each of them may be about to be replaced.
+/// Maximum number of member rows: each member may have a pending replacement.
 const ROWS_MAX: usize = 2 * MEMBERS_MAX;
-/// Join tokens that can wait at once.
+/// Maximum number of pending join tokens.
 pub const TOKENS_MAX: usize = 64;
 
 /// The certificate authority of the nodes.
@@ -32,25 +32,25 @@ pub struct AuthorityRow {
     pub certificate: String,
     /// Its private key (PKCS #8), wrapped by the root key, in base64.
     pub key: String,
-    /// The one that takes its place once every member trusts it.
+    /// The next authority, which takes over once every member trusts it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Box<AuthorityRow>>,
-    /// The certificate of the one before, PEM: trusted until every member has a certificate of this one.
+    /// The previous authority's certificate, PEM. Trusted until every member has a certificate from this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
 }
 
-/// A node that is to be a member.
+/// A current or admitted member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
     /// The node's id.
     #[serde(with = "crate::uuid")]
     pub node: Id,
-    /// What people call it.
+    /// Display name.
     pub name: String,
     /// How many times it was started.
     pub incarnation: u64,
-    /// What the start drew that got this incarnation.
+    /// Nonce of the start that was assigned this incarnation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
     /// Host and port where other nodes reach it.
@@ -59,39 +59,40 @@ pub struct NodeRow {
     pub api_address: String,
     /// When it joined.
     pub joined: Timestamp,
-    /// When its certificate ends.
+    /// Expiry of its certificate.
     pub certificate_until: Timestamp,
-    /// The number of the member whose place it takes, until it has it.
+    /// Raft ID of the member it replaces, until the replacement is complete.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
-    /// The hash of what it asked for its certificate with, in hex, until it was first heard of: until then it may ask again.
+    /// Hex hash of its certificate request, kept until it first makes contact. Until then it may retry the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
-    /// The hashes, in hex, of the authorities that it trusts, as it said last; first the one that signed the certificate that
-    /// it had then.
+    /// Hex fingerprints of the authorities it last reported trusting, starting with the issuer of its certificate at
+    /// that time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusts: Vec<String>,
-    /// The version of Keyward that it runs, as it said last. Missing where it, or the leader that it told, is older than this.
+    /// The Keyward version it last reported. Absent if it or the leader predates this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The newest format of the data that it knows, in the same way. Missing where only the first is known to it.
+    /// The newest data format it last reported supporting. Absent if it supports only the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<u32>,
 }
 
 impl NodeRow {
-    /// The newest format of the data that it knows.
+    /// The newest data format the node supports.
     pub fn knows(&self) -> u32 {
         self.format.unwrap_or(1)
     }
 
-    /// The incarnation of a node that says it has `incarnation`, after the next one was given to `start` if it has none yet;
-    /// `before` are starts of it that did not hear theirs. `None`: another process has a later one, so whatever asks is a copy
-    /// of it, or was put back to an older state.
+    /// Returns the incarnation for a node that reports `incarnation`, assigning the next one if the nonce `start` has
+    /// none yet. `before` lists nonces of its earlier unconfirmed starts.
+    ///
+    /// Returns `None` if another process has a later incarnation, meaning the caller is a copy or was rolled back.
     pub fn incarnation_for(&self, incarnation: u64, start: Option<&str>, before: &[String]) -> Option<u64> {
         let holder = self.start.as_ref();
         if start.is_some() && holder.map(String::as_str) == start {
-            return Some(self.incarnation); // it did not hear the answer
+            return Some(self.incarnation); // the response was lost
         }
         let is_next = incarnation == self.incarnation || holder.is_some_and(|holder| before.contains(holder));
         match start {
@@ -101,38 +102,38 @@ impl NodeRow {
         }
     }
 
-    /// Until when the node may come up, if it was let in and not heard of yet; `arrive_s` is how long it may take.
+    /// The deadline for an admitted node that has not made contact yet: `arrive_s` after it joined.
     pub fn awaited_until(&self, arrive_s: u64) -> Option<Timestamp> {
         let patience_s = i64::try_from(arrive_s).unwrap_or(i64::MAX);
         self.request.is_some().then(|| self.joined.plus_seconds(patience_s))
     }
 
-    /// Whether it never came up, and it is too late now.
+    /// Whether the node missed its deadline to make contact.
     pub fn is_overdue(&self, now: Timestamp, arrive_s: u64) -> bool {
         self.awaited_until(arrive_s).is_some_and(|until| until <= now)
     }
 }
 
-/// A node that was a member.
+/// A removed member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct GoneRow {
     /// When it was removed.
     removed: Timestamp,
 }
 
-/// A join token that waits for its node.
+/// A pending join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRow {
-    /// The hash of its secret, wrapped by the root key, in base64: whoever reads the state cannot join with it.
+    /// Hash of its secret, wrapped by the root key, in base64. Read access to the state is not enough to join.
     pub hash: String,
-    /// When it ends.
+    /// Expiry time.
     pub expires: Timestamp,
     /// The name of the node that it is for; `None` for any.
     pub name: Option<String>,
-    /// The number of the member whose place the node takes; `None` for one more.
+    /// Raft ID of the member to replace; `None` to add a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
-    /// The number of the node that it let in. The row stays until the token ends, since the answer may have got lost.
+    /// Raft ID of the node it admitted. The row is kept until expiry, in case the response was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<u64>,
 }
@@ -162,7 +163,7 @@ pub fn nodes(reader: &Reader) -> Result<Vec<(u64, NodeRow)>, StateError> {
     rows.iter().map(|row| Ok((number_of(&row.key)?, decode(&row.body)?))).collect()
 }
 
-/// Whether the node of this number was a member and was removed.
+/// Whether the node with this Raft ID is a removed member.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -178,7 +179,7 @@ pub fn token(reader: &Reader, id: Id) -> Result<Option<TokenRow>, StateError> {
     read(reader, &token_key(id))
 }
 
-/// Ids of the join tokens whose time is up.
+/// Returns the row keys of expired join tokens.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -207,7 +208,7 @@ pub fn token_key(id: Id) -> Vec<u8> {
     format!("{JOIN}{}", hex::encode(id.0)).into_bytes()
 }
 
-/// The member's row as all commands before this one leave it.
+/// Reads a member's row, including changes by pending commands.
 ///
 /// # Errors
 /// It cannot be read.
@@ -215,7 +216,7 @@ pub fn draft_node(draft: &mut Draft<'_>, number: u64) -> Result<Option<NodeRow>,
     get(draft, &node_key(number))
 }
 
-/// The token's row as all commands before this one leave it.
+/// Reads a token's row, including changes by pending commands.
 ///
 /// # Errors
 /// It cannot be read.
@@ -223,7 +224,7 @@ pub fn draft_token(draft: &mut Draft<'_>, id: Id) -> Result<Option<TokenRow>, St
     get(draft, &token_key(id))
 }
 
-/// The row of the node authority as all commands before this one leave it.
+/// Reads the node authority's row, including changes by pending commands.
 ///
 /// # Errors
 /// It cannot be read.
@@ -231,8 +232,7 @@ pub fn draft_authority(draft: &mut Draft<'_>) -> Result<Option<AuthorityRow>, St
     get(draft, AUTHORITY)
 }
 
-/// The members that are reached at `address`, by number, as all commands before this one leave them: one, or one that is
-/// replaced and the one that replaces it.
+/// Returns the members at `address`, including changes by pending commands: one, or a member and its replacement.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -242,7 +242,7 @@ pub fn draft_at(draft: &mut Draft<'_>, address: &str) -> Result<Vec<(u64, NodeRo
     Ok(rows)
 }
 
-/// The rows of all members, by number, as all commands before this one leave them.
+/// Reads all member rows by Raft ID, including changes by pending commands.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -256,7 +256,7 @@ pub fn draft_nodes(draft: &mut Draft<'_>) -> Result<Vec<(u64, NodeRow)>, StateEr
     Ok(rows)
 }
 
-/// How many join tokens wait as all commands before this one leave them.
+/// Counts the join tokens, including changes by pending commands.
 ///
 /// # Errors
 /// They cannot be read.
@@ -264,15 +264,15 @@ pub fn draft_tokens(draft: &mut Draft<'_>) -> Result<usize, StateError> {
     Ok(draft.keys_below(Table::Config, JOIN.as_bytes(), None, TOKENS_MAX)?.len())
 }
 
-/// Puts a member's row in place.
+/// Writes a member's row.
 ///
 /// # Errors
-/// Its predecessor cannot be read.
+/// The previous row cannot be read.
 pub fn put_node(draft: &mut Draft<'_>, number: u64, row: &NodeRow) -> Result<(), StateError> {
     put(draft, &node_key(number), row)
 }
 
-/// Removes a member's row, for good. False if there is none.
+/// Permanently removes a member. Returns false if it has no row.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -286,7 +286,7 @@ pub fn remove_node(draft: &mut Draft<'_>, number: u64) -> Result<bool, StateErro
     Ok(true)
 }
 
-/// Whether the node of this number was removed, as all commands before this one leave it.
+/// Whether the node was removed, including by pending commands.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -294,23 +294,23 @@ pub fn draft_is_gone(draft: &mut Draft<'_>, number: u64) -> Result<bool, StateEr
     draft.exists(Table::Config, &gone_key(number))
 }
 
-/// Puts a join token's row in place.
+/// Writes a join token's row.
 ///
 /// # Errors
-/// Its predecessor cannot be read.
+/// The previous row cannot be read.
 pub fn put_token(draft: &mut Draft<'_>, id: Id, row: &TokenRow) -> Result<(), StateError> {
     put(draft, &token_key(id), row)
 }
 
-/// Puts the row of the node authority in place.
+/// Writes the node authority's row.
 ///
 /// # Errors
-/// Its predecessor cannot be read.
+/// The previous row cannot be read.
 pub fn put_authority(draft: &mut Draft<'_>, row: &AuthorityRow) -> Result<(), StateError> {
     put(draft, AUTHORITY, row)
 }
 
-/// Removes the row of the node authority: the next one that is needed is a new one.
+/// Removes the node authority's row, so that a new authority is created when needed.
 ///
 /// # Errors
 /// It cannot be read.
@@ -378,15 +378,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_two_that_say_they_are_one_node_the_later_start_is_it() {
+    fn later_start_wins_incarnation() {
         let mut row = NodeRow { incarnation: 5, start: Some("e".into()), ..NodeRow::sample(1, "h:1") };
-        assert_eq!(row.incarnation_for(5, None, &[]), Some(5), "it has it, and renews");
+        assert_eq!(row.incarnation_for(5, None, &[]), Some(5), "renewal with the current incarnation");
         assert_eq!(row.incarnation_for(5, Some("f"), &[]), Some(6), "the next start");
         (row.incarnation, row.start) = (6, Some("f".into()));
-        assert_eq!(row.incarnation_for(5, Some("f"), &[]), Some(6), "the answer was lost");
-        assert_eq!(row.incarnation_for(5, Some("g"), &["f".into()]), Some(7), "and so was the process");
+        assert_eq!(row.incarnation_for(5, Some("f"), &[]), Some(6), "the response was lost");
+        assert_eq!(row.incarnation_for(5, Some("g"), &["f".into()]), Some(7), "restart after a lost response");
         assert_eq!(row.incarnation_for(5, Some("h"), &[]), None, "a copy from before, or an older state");
-        assert_eq!(row.incarnation_for(5, None, &[]), None, "whose place was taken");
-        assert_eq!(row.incarnation_for(9, Some("h"), &[]), None, "one that knows more than there is");
+        assert_eq!(row.incarnation_for(5, None, &[]), None, "superseded process");
+        assert_eq!(row.incarnation_for(9, Some("h"), &[]), None, "incarnation ahead of the row");
     }
 }

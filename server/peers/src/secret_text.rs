@@ -1,5 +1,5 @@
-//! How a secret text is written into a message or a file that is for its owner: for `#[serde(with = …)]`, member by
-//! member, so that no secret can be written by accident.
+//! Serde helpers for secret strings in messages and owner-only files. Each field opts in with `#[serde(with = …)]`, so
+//! no secret is serialised by accident.
 
 use keyward_model::Secret;
 use serde::{Deserialize as _, Deserializer, Serializer};
@@ -12,7 +12,7 @@ pub fn serialize<S: Serializer>(secret: &Secret<String>, serializer: S) -> Resul
     serializer.serialize_str(secret.expose())
 }
 
-/// Reads the text into custody.
+/// Reads the text into a [`Secret`].
 ///
 /// # Errors
 /// The deserializer's.
@@ -20,7 +20,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Secret<
     String::deserialize(deserializer).map(Secret::new)
 }
 
-/// The same where there may be none.
+/// The same helpers for optional secrets.
 pub mod optional {
     use keyward_model::Secret;
     use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
@@ -33,7 +33,7 @@ pub mod optional {
         secret.as_ref().map(|secret| secret.expose().as_str()).serialize(serializer)
     }
 
-    /// Reads the text into custody, if there is one.
+    /// Reads the text into a [`Secret`], if there is one.
     ///
     /// # Errors
     /// The deserializer's.

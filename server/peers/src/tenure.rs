@@ -1,17 +1,17 @@
-//! Since when this node leads.
+//! Tracks when this node became leader.
 
 use std::sync::{Mutex, PoisonError};
 
 use keyward_model::Timestamp;
 use keyward_raft::Leadership;
 
-/// The term that this node led in last, and when that was first seen.
+/// The last term in which this node was leader, and when that was first observed.
 #[derive(Debug, Default)]
 pub struct Tenure(Mutex<Option<(u64, Timestamp)>>);
 
 impl Tenure {
-    /// Since when this node leads, `None` if it does not. `now` counts where its term was not seen before, so this is called
-    /// often enough.
+    /// Returns when this node became leader, or `None` if it is not the leader. A new term is dated `now`, so this must
+    /// be called regularly.
     pub fn since(&self, leadership: Leadership, now: Timestamp) -> Option<Timestamp> {
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !leadership.leads {
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_leads_since_it_was_first_seen_to_lead_in_its_term() {
+    fn leadership_starts_when_first_observed_in_term() {
         let tenure = Tenure::default();
         let at = |term, leads, now| tenure.since(Leadership { term, leader: None, leads }, Timestamp(now));
         assert_eq!(at(1, false, 5), None);

@@ -1,9 +1,8 @@
-//! TLS between nodes: 1.3 only, both sides prove that the cluster's own authority made them members.
+//! Mutual TLS 1.3 between nodes, with certificates from the cluster's own authority.
 //!
-//! All checks of certificates are rustls' own. What is ours: the names (a node that is dialled must be the node that was
-//! meant), the lane (what the connection is for, agreed by ALPN), and for a node that joins, which has no authority to
-//! trust yet, the search for the one that its token names by hash. Certificates of the API are from another authority,
-//! so neither port takes the other's.
+//! rustls performs all certificate checks. This module adds the names (a dialled node must be the intended one), the
+//! connection's purpose (negotiated by ALPN), and, for a joining node that trusts no authority yet, lookup of the one
+//! pinned by its token. API certificates come from another authority, so neither port accepts the other's.
 
 use std::io;
 use std::sync::Arc;
@@ -24,26 +23,26 @@ use super::{authority, names};
 use crate::certificate::Facts;
 use crate::certificate::Held;
 
-/// What a connection is for.
+/// The purpose of a connection, negotiated by ALPN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
     /// Consensus between members.
     Raft,
-    /// Requests of clients that another member forwards.
+    /// Client requests forwarded by another member.
     Api,
     /// A node that wants to become a member.
     Join,
-    /// A member that wants a new certificate. Not the lane of those who are none yet: they could keep it from its turn.
+    /// A member renewing its certificate. Separate from `Join`, so that non-members cannot starve renewals.
     Renew,
-    /// A member that wants to be unsealed.
+    /// A member requesting to be unsealed.
     Unseal,
 }
 
 impl Lane {
-    /// Every lane.
+    /// All protocols.
     pub const ALL: [Self; 5] = [Self::Raft, Self::Api, Self::Join, Self::Renew, Self::Unseal];
 
-    /// Its name in ALPN.
+    /// The ALPN protocol name.
     pub const fn name(self) -> &'static [u8] {
         match self {
             Self::Raft => b"keyward-raft/1",
@@ -54,13 +53,13 @@ impl Lane {
         }
     }
 
-    /// The lane of this name.
+    /// Looks up a protocol by its ALPN name.
     pub fn of(name: &[u8]) -> Option<Self> {
         Self::ALL.into_iter().find(|lane| lane.name() == name)
     }
 }
 
-/// What this node shows and whom it believes. Certificate and key can be exchanged while it is in use.
+/// This node's certificate and trusted authorities. The certificate and key can be replaced while in use.
 #[derive(Debug, Clone)]
 pub struct Trust {
     cluster: Id,
@@ -70,15 +69,15 @@ pub struct Trust {
     clients: [Arc<ClientConfig>; 4],
 }
 
-/// The certificate in use, for connections made from now on.
+/// The current certificate, used for new connections.
 #[derive(Debug)]
 struct Own(ArcSwap<Held>);
 
 impl Trust {
-    /// Trust in these authorities and no others, showing `held`.
+    /// Creates TLS configurations that present `certificate` and trust only the given authorities.
     ///
     /// # Errors
-    /// An authority's certificate is not one.
+    /// An authority's certificate is invalid.
     pub fn new(held: Held, trusted: &[CertificateDer<'static>]) -> Result<Self, rustls::Error> {
         let cluster = held.facts.cluster;
         let own = Arc::new(Own(ArcSwap::from_pointee(held)));
@@ -103,30 +102,30 @@ impl Trust {
         &self.trusted
     }
 
-    /// The one that signed what is shown now.
+    /// The issuer of the current certificate.
     pub fn issuer(&self) -> CertificateDer<'static> {
         self.held().issuer.clone()
     }
 
-    /// The certificate that is shown now.
+    /// The current certificate.
     pub fn held(&self) -> Arc<Held> {
         self.own.0.load_full()
     }
 
-    /// Shows another certificate from now on.
+    /// Replaces the certificate for new connections.
     pub fn show(&self, held: Held) {
         self.own.0.store(Arc::new(held));
     }
 
-    /// For accepting.
+    /// The server configuration.
     pub fn server(&self) -> &Arc<ServerConfig> {
         &self.server
     }
 
-    /// For dialling: what to present, and the name that the member `number` must prove.
+    /// Returns the client configuration and the expected server name of member `number`.
     ///
     /// # Errors
-    /// The lane is that of nodes which are no members yet.
+    /// `lane` is the join protocol, which is for non-members.
     pub fn client(&self, lane: Lane, number: u64) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
         let config = match lane {
             Lane::Raft => &self.clients[0],
@@ -139,12 +138,12 @@ impl Trust {
         Ok((Arc::clone(config), name))
     }
 
-    /// The member that presented this chain, which the handshake verified; `None` if it is of another cluster.
+    /// Returns the Raft ID in a chain verified by the handshake; `None` if it is from another cluster.
     pub fn peer(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<u64> {
         self.shown(chain).map(|facts| facts.number)
     }
 
-    /// What the certificate of that member says.
+    /// Like [`Trust::peer`], but returns all parsed certificate fields.
     pub fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<Facts> {
         Facts::of(chain?.first()?).filter(|facts| facts.cluster == self.cluster)
     }
@@ -166,10 +165,11 @@ impl ResolvesClientCert for Own {
     }
 }
 
-/// For a node that joins: believes whoever shows a chain that ends in the authority of this hash, for this cluster.
+/// Returns the client configuration for a joining node. It trusts only chains for `cluster` that end in the authority
+/// with this hash.
 ///
 /// # Errors
-/// The provider lacks TLS 1.3; it does not.
+/// The provider lacks TLS 1.3, which cannot happen.
 pub fn pinned(cluster: Id, authority: [u8; 32]) -> Result<(Arc<ClientConfig>, ServerName<'static>), rustls::Error> {
     let verifier = Arc::new(Pinned { authority, provider: provider() });
     let builder = client_builder()?.dangerous().with_custom_certificate_verifier(verifier);
@@ -178,7 +178,7 @@ pub fn pinned(cluster: Id, authority: [u8; 32]) -> Result<(Arc<ClientConfig>, Se
     Ok((finish(builder.with_no_client_auth(), Lane::Join), name))
 }
 
-/// Looks for the pinned authority among the certificates that were presented; everything else is rustls' verifier's.
+/// Finds the pinned authority among the presented certificates, then delegates to rustls' verifier.
 #[derive(Debug)]
 struct Pinned {
     authority: [u8; 32],
@@ -229,7 +229,7 @@ impl ServerCertVerifier for Pinned {
     }
 }
 
-/// Whether a handshake failed because whoever answered is of another cluster, by its own certificate.
+/// Whether a handshake failed because the server's certificate is from another cluster.
 pub fn is_of_another(error: &io::Error) -> bool {
     use CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
     let shown = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
@@ -239,13 +239,13 @@ pub fn is_of_another(error: &io::Error) -> bool {
     )
 }
 
-/// Whether a handshake failed because whoever answered is of an authority that this node does not know.
+/// Whether a handshake failed because the server's certificate has an unknown issuer.
 pub fn is_of_another_authority(error: &io::Error) -> bool {
     let shown = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     matches!(shown, Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)))
 }
 
-/// Certificates of a chain that are looked at for the pinned authority. Ours have one.
+/// Maximum number of chain certificates searched for the pinned authority. Keyward's chains have one.
 const CHAIN_MAX: usize = 4;
 
 fn provider() -> Arc<CryptoProvider> {
@@ -262,7 +262,7 @@ fn server_config(
     roots: &Arc<RootCertStore>,
     own: Arc<dyn ResolvesServerCert>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
-    // Without a certificate one comes as far as the join lane; see `listener`.
+    // Clients without a certificate can only join; see `listener`.
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
         .allow_unauthenticated()
         .build()
@@ -272,7 +272,7 @@ fn server_config(
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(own);
     config.alpn_protocols = Lane::ALL.map(|lane| lane.name().to_vec()).to_vec();
-    // No resumption: a certificate that has ended must not live on in a ticket.
+    // No resumption: a session ticket must not outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))

@@ -1,8 +1,8 @@
-//! Join tokens: one line of text that lets one node in, once, for a few minutes.
+//! Join tokens: a line of text that admits one node, once, within a few minutes.
 //!
-//! The text holds what a new node cannot know: where the cluster is, the hash of the authority to believe, and a secret.
-//! The secret never crosses the wire: the node proves it with an HMAC that is bound to the TLS session and to everything
-//! it says in it. The cluster keeps only the secret's hash, which is the key of that HMAC, wrapped by the root key.
+//! A token holds the cluster's addresses, the hash of its authority, and a secret. The secret is never sent: the node
+//! proves possession with an HMAC over the TLS session and the request. The cluster stores only the secret's hash,
+//! which is the HMAC key, wrapped by the root key.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -15,29 +15,29 @@ use subtle::ConstantTimeEq as _;
 
 use crate::rows::TokenRow;
 
-/// The longest that a token may be good for.
+/// Maximum TTL of a token.
 pub const TTL_S_MAX: i64 = 15 * 60;
-/// What a token's text begins with.
+/// Prefix of an encoded token.
 const PREFIX: &str = "kwj1.";
-/// The longest text of a token.
+/// Maximum length of an encoded token.
 const TEXT_BYTES_MAX: usize = 4096;
-/// Addresses in a token.
+/// Maximum number of addresses in a token.
 const ADDRESSES_MAX: usize = 9;
 /// Label of the TLS exporter (RFC 8446 §7.5) that a proof is bound to.
 pub const EXPORTER: &[u8] = b"EXPORTER-keyward-join-1";
 
-/// A join token in the hands of the node that joins.
+/// A join token, including its secret.
 #[derive(Debug)]
 pub struct JoinToken {
-    /// The cluster it lets in to.
+    /// The cluster to join.
     pub cluster: Id,
     /// SHA-256 of the certificate of its node authority.
     pub authority: [u8; 32],
-    /// Host and port of its members, the one that made the token first.
+    /// Host and port of the members, starting with the token's issuer.
     pub addresses: Vec<String>,
-    /// Which token it is.
+    /// Token ID.
     pub id: Id,
-    /// When it ends.
+    /// Expiry time.
     pub expires: Timestamp,
     /// The name that the node must have; `None` for any.
     pub name: Option<String>,
@@ -45,11 +45,11 @@ pub struct JoinToken {
     secret: Secret<[u8; 32]>,
 }
 
-/// The key of proofs: the hash of the token's secret.
+/// HMAC key for proofs: the hash of the token's secret.
 #[derive(Debug)]
 pub struct ProofKey(Secret<[u8; 32]>);
 
-/// The text's content.
+/// Serialised form of a token.
 #[derive(Serialize, Deserialize)]
 struct Content<'a> {
     cluster: [u8; 16],
@@ -62,21 +62,21 @@ struct Content<'a> {
     name: Option<&'a str>,
 }
 
-/// Why a text is no token.
+/// An error parsing or encoding a token.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Something else.
+    /// The text is not a join token.
     #[error(
         "this is not a join token: one line that begins with `{PREFIX}` is expected, as `keyward operator join-token` prints it"
     )]
     Foreign,
-    /// A token of which something is missing or changed.
+    /// The token is truncated or corrupt.
     #[error("the join token is damaged: copy the whole line, or make a new one with `keyward operator join-token`")]
     Damaged,
 }
 
 impl JoinToken {
-    /// Draws a token.
+    /// Generates a token.
     pub fn draw(
         cluster: Id,
         authority: [u8; 32],
@@ -92,10 +92,10 @@ impl JoinToken {
         Self { cluster, authority, addresses, id, expires, name, key, secret }
     }
 
-    /// The one line that is carried to the new node.
+    /// Encodes the token as one line of text.
     ///
     /// # Errors
-    /// [`TokenError::Damaged`]: it holds more than a token can.
+    /// [`TokenError::Damaged`] if the result is too long.
     pub fn text(&self) -> Result<Secret<String>, TokenError> {
         let content = Content {
             cluster: self.cluster.0,
@@ -113,7 +113,7 @@ impl JoinToken {
         if text.len() > TEXT_BYTES_MAX { Err(TokenError::Damaged) } else { Ok(Secret::new(text)) }
     }
 
-    /// Reads what [`JoinToken::text`] gave; space around it does not matter.
+    /// Parses the output of [`JoinToken::text`], ignoring surrounding whitespace.
     ///
     /// # Errors
     /// [`TokenError`].
@@ -145,12 +145,12 @@ impl JoinToken {
         })
     }
 
-    /// Proves the secret in the TLS session of this exporter value, for this message.
+    /// Computes the proof of possession for `message` in the TLS session with this exporter value.
     pub fn proof(&self, exporter: &[u8; 32], message: &[u8]) -> [u8; 32] {
         self.key.proof(exporter, message)
     }
 
-    /// The same with another secret.
+    /// Returns this token with another secret, for tests.
     #[doc(hidden)]
     pub fn forged(self, entropy: &dyn Entropy) -> Self {
         let mut secret = Secret::new([0; 32]);
@@ -158,7 +158,7 @@ impl JoinToken {
         Self { key: ProofKey::of(self.id, &secret), secret, ..self }
     }
 
-    /// The row that waits for the token.
+    /// Creates the token's row in the replicated state.
     pub fn to_row(&self, domain: Id, root: &RootKey, entropy: &dyn Entropy) -> TokenRow {
         let wrapped = root.wrap(self.key.0.expose(), &context(domain, self.id), entropy);
         TokenRow {
@@ -177,26 +177,26 @@ impl ProofKey {
         Self(Secret::new(hash.finalize().into()))
     }
 
-    /// Reads the key from the row of the token `id`; `None` if the row is not whole, or not of this installation.
+    /// Reads the key from the row of token `id`; `None` if the row is corrupt or from another installation.
     pub fn of_row(row: &TokenRow, id: Id, domain: Id, root: &RootKey) -> Option<Self> {
         let wrapped = STANDARD.decode(&row.hash).ok()?;
         let key = root.unwrap(&wrapped, &context(domain, id)).ok()?;
         key.expose().as_slice().try_into().ok().map(|key| Self(Secret::new(key)))
     }
 
-    /// Whether `proof` is the one for this session and message. Takes the same time whatever it is.
+    /// Verifies `proof` for this session and message in constant time.
     pub fn accepts(&self, exporter: &[u8; 32], message: &[u8], proof: &[u8; 32]) -> bool {
         self.proof(exporter, message).ct_eq(proof).into()
     }
 
     fn proof(&self, exporter: &[u8; 32], message: &[u8]) -> [u8; 32] {
-        // A key of 32 bytes fits any HMAC.
+        // HMAC accepts any 32-byte key.
         let Ok(mac) = Hmac::<Sha256>::new_from_slice(self.0.expose()) else { return [0; 32] };
         mac.chain_update(exporter).chain_update(message).finalize().into_bytes().into()
     }
 }
 
-/// Tells a line that was cut off or mistyped from one that the cluster does not know.
+/// Distinguishes a truncated or mistyped token from one unknown to the cluster.
 fn checksum(content: &[u8]) -> [u8; 4] {
     let digest = Sha256::digest(content);
     [digest[0], digest[1], digest[2], digest[3]]
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_one_line_that_reads_back() {
+    fn token_round_trips_as_one_line() {
         let token = token();
         let text = token.text().unwrap();
         assert!(text.expose().starts_with("kwj1.") && !text.expose().contains(char::is_whitespace));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_told_from_what_is_damaged() {
+    fn distinguishes_non_token_from_damaged_token() {
         assert_eq!(JoinToken::parse("hvs.abc").unwrap_err(), TokenError::Foreign);
         let text = token().text().unwrap();
         let text = text.expose();

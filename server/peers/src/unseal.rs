@@ -1,4 +1,5 @@
-//! The root key on its way from an unsealed node to one that starts: the envelope, the messages, and who does not ask.
+//! Peer unseal: transfers the root key from an unsealed node to a starting one. Contains the encrypted envelope, the
+//! messages, the rate limit and the manual seal marker.
 
 pub mod envelope;
 

@@ -1,7 +1,7 @@
-//! The mark of a data folder that was empty when a node with `cluster.peers` started on it.
+//! Marker for a data directory that was empty when a node with `cluster.peers` started on it.
 //!
-//! Such a node runs like any uninitialised one, with a log and a state of its own that hold nothing. The mark says that they may
-//! be discarded for those of a cluster. It is removed before the node is initialised, so that a folder with data never has it.
+//! Such a node runs like any uninitialised one, with its own empty log and state. The marker allows discarding them in
+//! favour of a cluster's. It is removed before initialisation, so a directory with data never has it.
 
 use std::path::Path;
 use std::{fs, io};
@@ -9,18 +9,18 @@ use std::{fs, io};
 use keyward_node::files;
 
 const MARK: &str = "waiting";
-/// Where a folder is while it is deleted: half of it must not be taken for the whole.
+/// Directories are renamed to this before deletion, so that a partly deleted one is not mistaken for intact.
 const DISCARDED: &str = "discarded";
 
-/// Whether the folder has the mark.
+/// Whether the data directory has the marker.
 pub fn is_marked(data: &Path) -> bool {
     data.join(MARK).exists()
 }
 
-/// Marks the folder if no node was ever started on it.
+/// Writes the marker if no node has ever started on the directory.
 ///
 /// # Errors
-/// The mark cannot be written.
+/// The marker cannot be written.
 pub fn mark_if_new(data: &Path) -> io::Result<()> {
     for part in ["identity.json", "state", "log", "cluster"] {
         if data.join(part).try_exists()? {
@@ -30,7 +30,7 @@ pub fn mark_if_new(data: &Path) -> io::Result<()> {
     files::write_private(&data.join(MARK), b"This node is not initialised, and waits to join its peers.\n")
 }
 
-/// Removes the mark. Durable when this comes back.
+/// Durably removes the marker.
 ///
 /// # Errors
 /// It cannot be removed.
@@ -39,10 +39,10 @@ pub fn unmark(data: &Path) -> io::Result<()> {
     fs::File::open(data)?.sync_all()
 }
 
-/// Deletes what the node had for itself while it waited, then the mark. Its identity and its audit stay.
+/// Deletes the node's placeholder state and log, then the marker. Its identity and audit trail are preserved.
 ///
 /// # Errors
-/// Something cannot be deleted; another call goes on there.
+/// A deletion failed; another call resumes from there.
 pub fn discard(data: &Path) -> io::Result<()> {
     let discarded = data.join(DISCARDED);
     for part in ["state", "log"] {
@@ -50,7 +50,7 @@ pub fn discard(data: &Path) -> io::Result<()> {
         unless_absent(fs::rename(data.join(part), &discarded))?;
     }
     unless_absent(fs::remove_dir_all(&discarded))?;
-    // The cluster's authority issues the next certificate of the API.
+    // The cluster's CA issues the next API certificate.
     unless_absent(keyward_node::tls::forget_issued(&data.join("tls")))?;
     fs::File::open(data)?.sync_all()?;
     unmark(data)
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_folder_without_a_past_is_marked() {
+    fn marks_only_unused_directory() {
         for (part, marked) in
             [("lost+found", true), ("identity.json", false), ("state", false), ("log", false), ("cluster", false)]
         {
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn discarding_goes_on_where_it_was_cut_off_and_keeps_the_audit() {
+    fn discard_resumes_and_preserves_audit() {
         let data = tempfile::tempdir().unwrap();
         mark_if_new(data.path()).unwrap();
         for part in ["discarded/half", "log/0", "audit/0"] {

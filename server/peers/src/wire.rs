@@ -1,7 +1,6 @@
-//! What is said on the join lane: one request, one answer, each a length and that many bytes.
+//! Messages of the join protocol: one request and one response, each length-prefixed.
 //!
-//! A request to join begins with the token's id and the proof, so that both are looked at before anything else is read
-//! into a structure.
+//! A join request starts with the token ID and the proof, so that both are checked before the body is parsed.
 
 use std::io;
 
@@ -12,50 +11,50 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::secret_text;
 
-/// The longest request or answer.
+/// Maximum size of a request or response.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// First byte of a request to join.
 const JOIN: u8 = 1;
 /// First byte of a member's request for a new certificate.
 const RENEW: u8 = 2;
-/// Bytes of a token's id, and of a proof.
+/// Sizes of a token ID and of a proof.
 const ID: usize = 16;
 const PROOF: usize = 32;
 
-/// A request as it came.
+/// A request whose body is not yet parsed.
 #[derive(Debug)]
 pub enum Request {
     /// A node wants to become a member.
     Join {
-        /// The token it has.
+        /// The token's ID.
         token: Id,
-        /// That it has the token's secret; covers `body`.
+        /// Proof of possession of the token's secret; covers `body`.
         proof: [u8; 32],
         /// A [`Join`] in JSON. Untrusted until the proof was checked.
         body: SecretBytes,
     },
-    /// A member wants a new certificate; its old one says who it is.
+    /// A member requests a new certificate, authenticated by its current one.
     Renew(
         /// A [`Renew`] in JSON.
         SecretBytes,
     ),
 }
 
-/// What a node that joins says.
+/// Body of a join request.
 #[derive(Serialize, Deserialize)]
 pub struct Join {
     /// PKCS #10 request, base64.
     pub csr: String,
-    /// The id it drew.
+    /// The node's generated ID.
     pub node: String,
-    /// How many times it was set up anew.
+    /// The node's incarnation.
     pub incarnation: u64,
-    /// The key of its own key-file seal, base64; `None` where it does not unseal itself.
+    /// The key of its key-file seal, base64; `None` if it does not unseal itself.
     #[serde(with = "secret_text::optional")]
     pub seal_key: Option<Secret<String>>,
     /// Its clock, nanoseconds since 1970.
     pub now: i64,
-    /// How it is called and reached.
+    /// Its name and addresses.
     #[serde(flatten)]
     pub place: Place,
 }
@@ -66,91 +65,90 @@ impl std::fmt::Debug for Join {
     }
 }
 
-/// How a node is called and reached.
+/// A node's name, addresses and version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// What people call it.
+    /// Display name.
     pub name: String,
     /// Host and port where other nodes reach it.
     pub node_address: String,
     /// URL where clients reach it.
     pub api_address: String,
-    /// The version of Keyward that it runs; older ones do not say.
+    /// Its Keyward version. Older releases omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The newest format of the data that it knows; older ones do not say.
+    /// The newest data format it supports. Older releases omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<u32>,
 }
 
 impl Place {
-    /// The newest format of the data that the node knows.
+    /// The newest data format the node supports.
     pub fn knows(&self) -> u32 {
         self.format.unwrap_or(1)
     }
 }
 
-/// Bytes that the name of a version can have.
+/// Maximum length of a version string.
 pub const VERSION_BYTES_MAX: usize = 64;
 
-/// Whether a version can be called so: nothing that a terminal would take for a command.
+/// Whether `text` is a valid version string. Terminal control characters are not allowed.
 pub fn is_version(text: &str) -> bool {
     (1..=VERSION_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-/// What a member says that wants a new certificate.
+/// Body of a certificate renewal request.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Renew {
     /// PKCS #10 request, base64.
     pub csr: String,
     /// The hashes, in hex, of the authorities that it trusts.
     pub trusts: Vec<String>,
-    /// The incarnation that it has.
+    /// Its current incarnation.
     pub incarnation: u64,
-    /// Drawn for this start, which has no incarnation of its own yet: it wants the next one. The same one again is the same
-    /// start, which did not hear the answer.
+    /// Nonce of a start that requests the next incarnation. A repeated nonce is a retry after a lost response.
     pub start: Option<String>,
-    /// What starts before this one drew that did not hear an answer.
+    /// Nonces of earlier starts that received no response.
     pub before: Vec<String>,
-    /// How it is called and reached now.
+    /// Its current name and addresses.
     #[serde(flatten)]
     pub place: Place,
 }
 
-/// What the cluster says.
+/// Response to a join or renewal request.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// A certificate, and for a new member what it needs beside it.
+    /// A certificate, plus the data a new member needs.
     Welcome(Box<Welcome>),
-    /// Another node leads: ask that one.
+    /// Redirect to the leader.
     Elsewhere {
-        /// Where it is.
+        /// The leader's node address.
         node_address: String,
     },
-    /// No, and why.
+    /// The request was rejected.
     Refused {
-        /// What kind of no.
+        /// The kind of rejection.
         why: Why,
-        /// For whoever runs the node.
+        /// Message for the operator.
         text: String,
     },
 }
 
-/// What a node is given.
+/// Content of a successful response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Welcome {
     /// Its certificate, DER in base64.
     pub certificate: String,
     /// The certificate of the node authority that signed it, DER in base64.
     pub authority: String,
-    /// Others that members trust at the moment, for a new member.
+    /// Other currently trusted authorities, for a new member.
     pub trusted: Vec<String>,
-    /// The incarnation that it has from now on.
+    /// The incarnation assigned to the node.
     pub incarnation: u64,
     /// Whether the node has a key-file seal of its own now.
     pub unseals: bool,
-    /// The local CA of the API, if there is one: clients trust one for all nodes.
+    /// The API's local CA, if any, so that clients can trust one CA for all nodes.
     pub api_authority: Option<ApiAuthority>,
 }
 
@@ -170,32 +168,32 @@ impl std::fmt::Debug for ApiAuthority {
     }
 }
 
-/// Kinds of no.
+/// Reason for rejecting a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Why {
-    /// The token is not known (any more), or the proof is wrong. Which of them is not said.
+    /// The token is unknown or the proof is wrong. The two are deliberately not distinguished.
     Token,
-    /// The token's time is up.
+    /// The token has expired.
     Expired,
     /// The token is for a node of another name.
     Name,
     /// The clocks are too far apart.
     Clock,
-    /// What was said does not make sense, or contradicts what is known.
+    /// The request is malformed or conflicts with the cluster's state.
     Request,
-    /// There are as many members as there can be.
+    /// The cluster has the maximum number of members.
     Full,
-    /// The node cannot be asked now; it can be tried again.
+    /// The node is temporarily unavailable; the request can be retried.
     Busy,
-    /// Not a member.
+    /// The caller is not a member.
     Stranger,
-    /// A copy of the node's data folder was started since.
+    /// A copy of the node's data directory has started since.
     Copied,
 }
 
 impl Request {
-    /// Puts a request to join into bytes; `prove` is given what the proof has to cover.
+    /// Encodes a join request. `prove` receives the bytes that the proof must cover.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`]: it is too long.
@@ -205,7 +203,7 @@ impl Request {
         bounded([&[JOIN], &token.0[..], &proof, body.expose()].concat())
     }
 
-    /// Puts a request for a new certificate into bytes.
+    /// Encodes a renewal request.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`]: it is too long.
@@ -214,7 +212,7 @@ impl Request {
         bounded([&[RENEW], &body[..]].concat())
     }
 
-    /// Reads what [`Request::join`] or [`Request::renew`] gave; `None` for anything else.
+    /// Parses the output of [`Request::join`] or [`Request::renew`]; `None` for anything else.
     pub fn parse(bytes: &SecretBytes) -> Option<Self> {
         let (kind, rest) = bytes.expose().split_first()?;
         match *kind {
@@ -230,12 +228,12 @@ impl Request {
 }
 
 impl Answer {
-    /// A no.
+    /// Creates a rejection.
     pub fn refused(why: Why, text: impl Into<String>) -> Self {
         Self::Refused { why, text: text.into() }
     }
 
-    /// Puts the answer into bytes.
+    /// Encodes the response.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`]: it is too long.
@@ -243,7 +241,7 @@ impl Answer {
         encode(self)
     }
 
-    /// Reads what [`Answer::encode`] gave.
+    /// Decodes the output of [`JoinResponse::encode`].
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`].
@@ -252,7 +250,7 @@ impl Answer {
     }
 }
 
-/// Puts what is said into bytes.
+/// Encodes a message as JSON.
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`]: it is too long.
@@ -260,7 +258,7 @@ pub fn encode(said: &impl Serialize) -> io::Result<SecretBytes> {
     bounded(serde_json::to_vec(said).map_err(io::Error::other)?)
 }
 
-/// Reads what [`encode`] gave.
+/// Decodes the output of [`encode`].
 ///
 /// # Errors
 /// [`io::ErrorKind::InvalidData`].
@@ -332,13 +330,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_says_is_not_shown_with_its_key() {
+    fn debug_output_omits_seal_key() {
         let shown = format!("{:?}", join());
         assert!(shown.contains("two") && !shown.contains("c2VhbC1rZXk="), "{shown}");
     }
 
     #[test]
-    fn a_request_reads_back_and_the_proof_covers_it() {
+    fn request_round_trips_and_proof_covers_body() {
         let bytes = Request::join(Id([1; 16]), &join(), |body| {
             assert!(body.windows(3).any(|part| part == b"two"));
             [9; 32]
@@ -350,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_says_no_version_is_understood() {
+    fn version_field_is_optional() {
         let place = Place { version: Some("1.2.3".into()), ..join().place };
         let text = serde_json::to_string(&place).unwrap();
         assert_eq!(serde_json::from_str::<Place>(&text).unwrap(), place);

@@ -1,5 +1,7 @@
-//! Endpoint, region and credentials of an S3 store: from the settings, else from AWS's variables and credentials file.
-//! They are read for each backup, so a rotated key needs no restart. No metadata service is asked.
+//! Endpoint, region and credentials of an S3 store, from the settings or else from the AWS environment variables and
+//! credentials file.
+//!
+//! They are read for each backup, so a rotated key needs no restart. No metadata service is queried.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,7 +12,7 @@ use keyward_providers::s3::{Access, Credentials};
 use keyward_node::config::Backup;
 use keyward_node::files;
 
-/// The region that stores without regions expect.
+/// Region expected by stores that have no regions.
 const DEFAULT_REGION: &str = "us-east-1";
 
 pub(super) fn read(settings: &Backup) -> io::Result<Access> {
@@ -66,7 +68,7 @@ fn text(file: &Path) -> io::Result<String> {
     files::read_text(file).map_err(|error| io::Error::other(format!("cannot read {}: {error}", file.display())))
 }
 
-/// The first of these variables that has a value.
+/// Returns the first non-empty value among these environment variables.
 fn variable(names: &[&str]) -> Option<String> {
     names.iter().filter_map(|name| Some(std::env::var(name).ok()?.trim().to_owned())).find(|value| !value.is_empty())
 }

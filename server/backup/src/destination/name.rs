@@ -1,4 +1,4 @@
-//! The file names of backups, and the retention that is decided from them.
+//! Backup file names, and retention based on them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -8,21 +8,22 @@ use keyward_model::{Id, Timestamp};
 
 use keyward_node::config::Backup;
 
-/// What the name of a backup ends with.
+/// File name extension of a backup.
 pub const EXTENSION: &str = ".snap";
-/// What it begins with.
+/// File name prefix of a backup.
 pub(super) const PREFIX: &str = "keyward-";
 const MANUAL: &str = "-manual";
 const DAY_S: i64 = 86_400;
 
-/// `keyward-2026-12-25T140000Z-<cluster id>.snap`, with `-manual` before the dot unless the schedule made it.
+/// A backup file name: `keyward-2026-12-25T140000Z-<cluster id>.snap`, with `-manual` before the dot for unscheduled
+/// backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Name {
-    /// When the backup began, in whole seconds.
+    /// Start time of the backup, in whole seconds.
     pub time: Timestamp,
-    /// The cluster that it is a backup of.
+    /// The cluster that was backed up.
     pub cluster: Id,
-    /// Whether the schedule made it.
+    /// Whether this is a scheduled backup.
     pub scheduled: bool,
 }
 
@@ -32,7 +33,7 @@ impl Name {
         Self { time: Timestamp(0).plus_seconds(now.seconds()), cluster, scheduled }
     }
 
-    /// `None` for a file that has any other name.
+    /// Parses a file name. Returns `None` unless it is exactly a backup name.
     pub fn parse(file: &str) -> Option<Self> {
         let (time, rest) = file.strip_prefix(PREFIX)?.strip_suffix(EXTENSION)?.split_once("Z-")?;
         let time =
@@ -41,13 +42,15 @@ impl Name {
         (name.to_string() == file).then_some(name)
     }
 
-    /// Whether the schedule of `cluster` made this backup.
+    /// Whether this is a scheduled backup of `cluster`.
     pub fn is_scheduled_by(&self, cluster: Id) -> bool {
         self.scheduled && self.cluster == cluster
     }
 
-    /// Which of `all` may be removed now that this backup is stored, oldest first: only older scheduled backups of the same
-    /// cluster. Retention counts backups and does not use their age, so neither an outage nor a clock jump empties it.
+    /// Returns the backups in `all` that may be removed once this one is stored, oldest first.
+    ///
+    /// Only older scheduled backups of the same cluster qualify. Retention is by count, not age, so neither an outage
+    /// nor a clock jump removes them all.
     pub fn supersedes(self, all: impl IntoIterator<Item = Self>, settings: &Backup) -> Vec<Self> {
         let Some(keep_older) = settings.keep.checked_sub(1) else { return Vec::new() };
         let is_older = |name: &Self| name.is_scheduled_by(self.cluster) && name.time < self.time;

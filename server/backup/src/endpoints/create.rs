@@ -1,4 +1,4 @@
-//! `GET sys/storage/raft/snapshot`: a backup, at the route that Vault's clients know.
+//! `GET sys/storage/raft/snapshot`: downloads a backup at Vault's snapshot route.
 
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ use crate::create;
 use crate::format::MEDIA_TYPE;
 use crate::status::Taken;
 
-/// The family.
+/// The backup download endpoint.
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.snapshot.read",
     at: "storage/raft/snapshot",
@@ -25,7 +25,7 @@ pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     ..Endpoint::READ
 }];
 
-/// A failure after the first byte breaks the connection, and the file lacks its signature.
+/// Streams a backup. A failure after the first byte aborts the connection and leaves the file without its signature.
 fn download(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     if context.request.wrap_ttl.is_some() {
         return Err(Refusal::malformed("a backup cannot be wrapped"));
@@ -41,7 +41,7 @@ fn download(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(Answer::new(200, Form::Stream(MEDIA_TYPE, Box::pin(StreamBody::new(parts)))))
 }
 
-/// Notes a manual backup once its size is sent to the channel. The response does not wait for that.
+/// Records a manual backup once its size is sent on the returned channel. The response does not wait for this.
 fn note_when_sent(worker: &Worker) -> oneshot::Sender<u64> {
     let (sender, receiver) = oneshot::channel();
     let (time, began, worker) = (worker.app.barrier.now(), Instant::now(), worker.handle());

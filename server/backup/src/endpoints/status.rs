@@ -1,5 +1,5 @@
-//! `sys/backups/status` reports the schedule, the last backup and the last rehearsal. `sys/backups/rehearsal` takes the result
-//! of a rehearsal.
+//! `sys/backups/status` reports the schedule, the last backup and the last rehearsal. `sys/backups/rehearsal` records
+//! the result of a rehearsal.
 
 use keyward_model::Timestamp;
 use keyward_state::Draft;
@@ -15,10 +15,10 @@ use keyward_core::pipeline::endpoint::Runs;
 use keyward_core::pipeline::endpoint::Told;
 use keyward_core::error::Refusal;
 
-/// The longest location or error of a rehearsal, in characters.
+/// Maximum length of a rehearsal's location or error, in characters.
 pub const TEXT_CHARS_MAX: usize = 1024;
 
-/// The family.
+/// The backup status endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.backups.status",

@@ -1,4 +1,5 @@
-//! A gzip stream (RFC 1952) of stored blocks. Ciphertext does not compress, and a compressor handles each byte even at level 0.
+//! A gzip stream (RFC 1952) of stored blocks. Ciphertext does not compress, and a compressor processes every byte even
+//! at level 0.
 
 use std::io::{self, Write};
 
@@ -9,7 +10,8 @@ const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255];
 /// An empty stored block that is marked as the last.
 const LAST_BLOCK: [u8; 5] = [1, 0, 0, 0xff, 0xff];
 
-/// Frames what is written to it. Dropped without [`Stored::finish`], it leaves a stream that every reader finds cut off.
+/// Writer that frames its input as stored blocks. If dropped without [`StoredGzipWriter::finish`], it leaves a
+/// truncated stream.
 pub(super) struct Stored<W> {
     out: W,
     crc: Crc,

@@ -1,4 +1,4 @@
-//! What a backup says about itself. All of it is readable without keys.
+//! Backup metadata, all of which is readable without keys.
 
 use keyward_crypto::RootKey;
 use keyward_model::{Id, SecretBytes, StateSum, Table, Timestamp};
@@ -8,24 +8,24 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupError, Item};
 
-/// The first member of a backup.
+/// Backup metadata, stored as the first archive member.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The layout of the file.
+    /// File layout version.
     pub keyward_backup: u32,
-    /// The version of Keyward that made it.
+    /// Keyward version that created the backup.
     pub release: String,
-    /// The format of the data.
+    /// Data format version.
     pub format: u32,
-    /// The moment whose state it holds.
+    /// Time at which the state was captured.
     pub created: Timestamp,
-    /// The installation whose keys encrypt it. A restore keeps this id.
+    /// ID of the installation whose keys encrypt the backup. A restore preserves it.
     #[serde(with = "crate::uuid")]
     pub domain: Id,
-    /// The cluster that made it. A restored cluster has a new id.
+    /// ID of the source cluster. A restored cluster gets a new one.
     #[serde(with = "crate::uuid")]
     pub cluster: Id,
-    /// The last log entry in it.
+    /// Index of the last log entry included.
     pub index: u64,
     /// The root key, wrapped by each seal.
     pub seals: Vec<SealRecord>,
@@ -33,24 +33,24 @@ pub struct Manifest {
     pub sum: String,
     /// The signature of the state sum, in hex.
     pub signature: String,
-    /// The highest number of a version's blob.
+    /// The highest version blob number.
     pub last_version: u64,
-    /// The newest timestamp of a command.
+    /// The newest command timestamp.
     pub newest: Timestamp,
 }
 
-/// How much a backup holds.
+/// Item counts of a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     /// Rows of all tables.
     pub rows: u64,
-    /// Secrets of KV version 2.
+    /// KV version 2 secrets.
     pub secrets: u64,
-    /// Their versions that have a value.
+    /// KV version 2 secret versions that have a value.
     pub versions: u64,
-    /// Secrets of KV version 1 and cubbyholes, and settings of mounts.
+    /// KV version 1 and cubbyhole secrets, and mount settings.
     pub entries: u64,
-    /// Secrets engines and log-in methods.
+    /// Secrets engines and auth methods.
     pub mounts: u64,
     /// ACL policies.
     pub policies: u64,
@@ -58,18 +58,18 @@ pub struct Totals {
     pub tokens: u64,
 }
 
-/// A backup that was written or read to its end.
+/// Summary of a completely written or read backup.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
-    /// What it says about itself.
+    /// Backup metadata.
     pub manifest: Manifest,
-    /// How much it holds.
+    /// Item counts.
     pub totals: Totals,
-    /// The size of the file.
+    /// File size.
     pub bytes: u64,
 }
 
-/// Counts and adds up items as they pass.
+/// Running item counts and state sum.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) totals: Totals,
@@ -77,7 +77,7 @@ pub(super) struct Tally {
 }
 
 impl Manifest {
-    /// The root key, if `keys` open any seal: the 32 bytes of a key file, a passphrase, or enough shares.
+    /// Returns the root key if `keys` open any seal: the 32 bytes of a key file, a passphrase, or enough shares.
     ///
     /// # Errors
     /// [`BackupError::WrongKey`].
@@ -90,7 +90,7 @@ impl Manifest {
         BackupError::WrongKey(self.opened_by())
     }
 
-    /// What opens it, in words: `a key file or 3 of 5 recovery shares`.
+    /// Describes the keys that open the backup, e.g. `a key file or 3 of 5 recovery shares`.
     pub fn opened_by(&self) -> String {
         let mut ways = Vec::new();
         for SealRecord { kind, shares, threshold, recovery, .. } in &self.seals {

@@ -1,6 +1,6 @@
-//! Reads a backup in one pass, and checks all that can be checked without keys.
+//! Reads a backup in one pass and performs all checks that need no keys.
 //!
-//! Members must come in their order under their exact names. No name is ever used as a path.
+//! Members must appear in order under their exact names. Names are never used as paths.
 
 use std::io::{self, BufReader, ErrorKind, Read};
 
@@ -14,37 +14,37 @@ use super::{
 };
 use keyward_node::build;
 
-/// The size of a member: more than a part with the largest entry that the log takes.
+/// Maximum member size. Exceeds a part that contains the largest possible log entry.
 const MEMBER_BYTES_MAX: u64 = 80 << 20;
-/// The size of the manifest, and of the padding behind the last member.
+/// Maximum size of the manifest, and of the padding after the last member.
 const SMALL_BYTES_MAX: u64 = 64 << 10;
-/// How much is read from the source at once.
+/// Size of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// The digest of a backup's checksums, and the signature that claims to be of it.
+/// The digest of a backup's checksums and its unverified signature.
 #[derive(Debug)]
 pub(super) struct Signed {
     pub(super) digest: [u8; 32],
     pub(super) signature: [u8; 32],
 }
 
-/// Reads the manifest from the beginning of a backup. No checksum is compared.
+/// Reads the manifest from the start of a backup, without verifying checksums.
 ///
 /// # Errors
-/// It is no backup, or one of a newer release.
+/// The file is not a backup, or is from a newer release.
 pub fn manifest(source: impl Read) -> Result<Manifest, BackupError> {
     decompressed(source, |plain| Members::of(&mut tar::Archive::new(plain))?.manifest()).map(|(manifest, _)| manifest)
 }
 
-/// Reads a whole backup, and compares its checksums, totals and state sum.
+/// Reads a whole backup and verifies its checksums, totals and state sum.
 ///
 /// # Errors
-/// It is no backup, cut off, damaged, or of a newer release.
+/// The file is not a backup, is truncated or corrupt, or is from a newer release.
 pub fn check(source: impl Read) -> Result<Summary, BackupError> {
     read(source, |_| Ok(()), |_| Ok(())).map(|(summary, _)| summary)
 }
 
-/// As [`check`]. `admit` and `take` see the manifest and the items before their checksums are compared.
+/// Like [`check`], but passes the manifest to `admit` and each item to `take`, before their checksums are verified.
 pub(super) fn read<E: From<BackupError>>(
     source: impl Read,
     admit: impl FnOnce(&Manifest) -> Result<(), E>,
@@ -58,7 +58,7 @@ pub(super) fn read<E: From<BackupError>>(
             return Ok(Err(refused));
         }
         let (totals, signed) = members.content(&manifest, take)?;
-        // The decoder compares its own checksum at the end.
+        // The decoder verifies its own checksum at the end.
         let mut padding = Vec::new();
         archive.into_inner().take(SMALL_BYTES_MAX).read_to_end(&mut padding)?;
         if padding.len() as u64 == SMALL_BYTES_MAX || padding.iter().any(|byte| *byte != 0) {
@@ -69,7 +69,7 @@ pub(super) fn read<E: From<BackupError>>(
     admitted.map(|(manifest, totals, signed)| (Summary { manifest, totals, bytes }, signed))
 }
 
-/// Runs `work` on the decompressed stream, and tells failures of the source from faults of its content.
+/// Runs `work` on the decompressed stream, distinguishing source I/O errors from invalid content.
 fn decompressed<T>(
     source: impl Read,
     work: impl FnOnce(&mut dyn Read) -> Result<T, BackupError>,
@@ -118,13 +118,13 @@ impl<R: Read> Read for Source<R> {
 
 struct Members<'a, R: Read> {
     entries: tar::Entries<'a, R>,
-    /// Of the member that was read last.
+    /// Content of the last member read.
     content: Vec<u8>,
-    /// Over the lines that `SHA256SUMS` must have for the members so far.
+    /// Hash of the expected `SHA256SUMS` lines for the members read so far.
     sums: Sha256,
 }
 
-/// The fields of the manifest that every layout keeps.
+/// Manifest fields common to all layouts.
 #[derive(Deserialize)]
 struct Versions {
     keyward_backup: u32,
@@ -143,7 +143,7 @@ impl<'a, R: Read> Members<'a, R> {
         let mut entry = self.entries.next().ok_or_else(|| damaged("its last members are missing"))??;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         self.content.clear();
-        // One that is too large counts as empty, and fails the comparisons.
+        // An oversized member is treated as empty and fails the later checks.
         if entry.size() <= bytes_max {
             entry.read_to_end(&mut self.content)?;
         }

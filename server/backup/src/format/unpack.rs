@@ -15,23 +15,24 @@ use super::read::{Signed, damaged, read};
 use super::{BackupError, Item, Manifest, Summary};
 use keyward_node::files;
 
-/// The page cache of each connection, in KiB. Rows come and are read in the order of their keys.
+/// Page cache per connection, in KiB. Rows are inserted and read in key order.
 const CACHE_KIB: u32 = 4096;
 
-/// The state of a backup whose checksums fit. Only [`Unpacked::open`] shows that it is authentic.
+/// An unpacked backup with valid checksums. It is not authenticated until [`Unpacked::open`] succeeds.
 #[derive(Debug)]
 pub struct Unpacked {
-    /// What the backup holds.
+    /// Summary of the backup.
     pub summary: Summary,
     /// The database.
     pub store: Store,
     signed: Signed,
 }
 
-/// Restores a backup into the empty `folder`, checks its signatures, and decrypts every row and version. Starts nothing.
+/// Restores a backup into the empty directory `folder`, verifies its signatures, and decrypts every row and version.
+/// Does not start a node.
 ///
 /// # Errors
-/// Whatever would fail a restore, or a read after it.
+/// Any error that would fail a restore or a later read.
 pub fn rehearse(source: impl Read, folder: &Path, root: &RootKey) -> Result<Summary, BackupError> {
     let unpacked = Unpacked::new(source, folder, |_| Ok::<_, BackupError>(()))?;
     let (keys, reader) = (unpacked.open(root)?, unpacked.store.reader()?);
@@ -40,10 +41,11 @@ pub fn rehearse(source: impl Read, folder: &Path, root: &RootKey) -> Result<Summ
 }
 
 impl Unpacked {
-    /// Unpacks a backup into the empty `folder`, unless `admit` refuses its manifest. The caller removes the folder.
+    /// Unpacks a backup into the empty directory `folder`, unless `admit` rejects its manifest. The caller removes the
+    /// directory.
     ///
     /// # Errors
-    /// As [`check`](super::check); the folder cannot be written; what `admit` returns.
+    /// Same as [`check`](super::check); also if the directory is not writable or `admit` fails.
     pub fn new<E: From<BackupError>>(
         source: impl Read,
         folder: &Path,
@@ -103,7 +105,7 @@ fn from_hex(text: &str) -> Result<[u8; 32], BackupError> {
     hex::FromHex::from_hex(text).map_err(|_| damaged("meta.json cannot be read"))
 }
 
-/// A row that the schema forbids is a fault of the file.
+/// Reports schema violations as a damaged backup.
 fn refused(error: StoreError) -> BackupError {
     match error {
         StoreError::Corrupt { .. } | StoreError::Unexpected { .. } => damaged("it has a row that no server writes"),

@@ -14,13 +14,14 @@ use super::manifest::Tally;
 use super::{BackupError, Item, LAYOUT, MANIFEST, Manifest, SIGNATURE, SUMS, Summary, TOTALS, part_name, sum_line};
 use keyward_node::build;
 
-/// A part ends with the first item that takes it past this size. A tar names the size of a member before its content.
+/// A part ends with the first item that takes it past this size. Parts are buffered because tar stores a member's size
+/// before its content.
 const PART_BYTES: usize = 1 << 20;
 
 /// Writes the state that `reader` has pinned, whose data is in `format`. `out` is flushed after each part.
 ///
 /// # Errors
-/// `out` fails, or the state is damaged. What was written until then is no valid backup.
+/// `out` fails, or the state is damaged. The output so far is not a valid backup.
 pub fn write(
     reader: &Reader,
     keyring: &Keyring,

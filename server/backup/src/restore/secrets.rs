@@ -1,4 +1,5 @@
-//! Brings back one secret or one folder from a backup. Each secret is decided, written and recorded like a copy by the caller.
+//! Restores one secret or folder from a backup. Each secret is authorised, written and audited as if the caller had
+//! copied it.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
         context.params.string("path")?.ok_or_else(|| Refusal::malformed("`path` must name a secret or a folder"))?;
     let dry_run = context.params.bool("dry_run")?.unwrap_or(false);
     let destination = destination(context, &path);
-    // A caller without any right in a mount must not learn whether it exists, here or in the backup.
+    // A caller with no access to a mount must not learn whether it exists, here or in the backup.
     let first_segment = path.trim_matches('/').split('/').next().unwrap_or_default();
     let mount_path = destination.as_ref().map_or_else(|_| format!("{first_segment}/"), |(mount, _)| mount.path.clone());
     let may_know = context.rights()?.reach(&mount_path);
@@ -42,7 +43,7 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
         Ok((!given.is_empty()).then(|| manifest.root_key(&given)).transpose()?)
     };
     let open = |app: &App, unpacked: Unpacked, root: Option<RootKey>| {
-        // The root key of a cluster outlives all its seals.
+        // A cluster's root key does not change when its seals do.
         let present = app.barrier.keyring()?;
         Ok((unpacked.open(root.as_ref().unwrap_or(&present.root))?, unpacked))
     };
@@ -51,7 +52,7 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
     let keyring = &keys.keyring;
     let (reader, created) = (&unpacked.store.reader().map_err(BackupError::from)?, unpacked.summary.manifest.created);
 
-    // A fault of the backup must not count as damage of this node.
+    // A corrupt backup must not be reported as corruption of this node.
     let mounts = MountTable::load(keyring, reader, &context.worker.app)
         .map_err(|_| Refusal::malformed("a row of the backup does not decrypt; use another backup"))?;
     let is_root = context.session()?.token.is_root();
@@ -84,7 +85,7 @@ fn absent(what: &str) -> Refusal {
     Refusal::AbsentBecause(format!("the backup has {what}; nothing was changed").into())
 }
 
-/// The mount in the backup that has the id of `mount`, or else its path.
+/// Finds the mount in the backup by the ID of `mount`, or else by its path.
 fn in_backup<'m>(mounts: &'m MountTable, mount: &Mount) -> Result<&'m Mount, Refusal> {
     let earlier = mounts.iter().find(|earlier| earlier.id == mount.id).or_else(|| mounts.get(&mount.path));
     let earlier =
@@ -92,7 +93,7 @@ fn in_backup<'m>(mounts: &'m MountTable, mount: &Mount) -> Result<&'m Mount, Ref
     if table_of(earlier) == table_of(mount) { Ok(earlier) } else { Err(absent("another version of KV at this mount")) }
 }
 
-/// The mount of `path`, and the path below it without a slash at its end.
+/// Resolves `path` to its mount and the relative path, without a trailing slash.
 fn destination(context: &Context<'_>, path: &str) -> Result<(Arc<Mount>, String), Refusal> {
     let (tables, folder) = (context.worker.tables()?, format!("{}/", path.trim_matches('/')));
     let found = tables

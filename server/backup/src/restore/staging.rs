@@ -1,4 +1,5 @@
-//! The folder in which an uploaded backup is unpacked and checked, beside the node's state. One restore uses it at a time.
+//! Staging directory, next to the node's state, in which an uploaded backup is unpacked and verified. One restore uses
+//! it at a time.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -14,20 +15,20 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::format::{BackupError, Manifest, Unpacked};
 
-/// Its name in the folder of the state.
+/// Name of the staging directory inside the state directory.
 const FOLDER: &str = "restore";
-/// How long a restore waits for the one before it to end.
+/// Time a restore waits for the previous one to finish.
 const TURN_WAIT: Duration = Duration::from_secs(5);
-/// Free space above the reserve that an upload leaves, so that the node keeps taking writes.
+/// Free space an upload must leave above the reserve, so that the node still accepts writes.
 const MARGIN_BYTES: u64 = 8 << 20;
 
-/// The use of the folder. Dropping it removes the folder.
+/// Exclusive use of the staging directory. Dropping it removes the directory.
 pub struct Staging {
     folder: PathBuf,
     turn: Option<OwnedMutexGuard<()>>,
 }
 
-/// Removes what an interrupted restore has left.
+/// Removes files left by an interrupted restore.
 pub(crate) fn clean(store: &Store) {
     if remove(&store.directory().join(FOLDER)) {
         tracing::warn!("a restore was interrupted; its temporary files were removed");
@@ -35,19 +36,19 @@ pub(crate) fn clean(store: &Store) {
 }
 
 impl Staging {
-    /// Takes the folder.
+    /// Locks the staging directory.
     pub(super) async fn take(app: &App) -> Result<Self, Refusal> {
         let turn = tokio::time::timeout(TURN_WAIT, Arc::clone(&app.state::<RestoreLock>().0).lock_owned()).await;
         let turn = turn.map_err(|_| Refusal::Unavailable("another restore is running; nothing was changed".into()))?;
         Ok(Self { folder: app.store.directory().join(FOLDER), turn: Some(turn) })
     }
 
-    /// The unpacked database.
+    /// Path of the unpacked database.
     pub(super) fn file(&self) -> PathBuf {
         self.folder.join(Store::FILE)
     }
 
-    /// Unpacks the request's body unless `admit` refuses its manifest, then runs `finish`. Both may block.
+    /// Unpacks the request body unless `admit` rejects its manifest, then runs `finish`. Both may block.
     pub(super) async fn receive<A: Default, T: Send + 'static>(
         &self,
         context: &Context<'_>,
@@ -68,7 +69,7 @@ impl Staging {
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        // Removing a large file takes long. If the server stops first, the next start does it.
+        // Removing a large file is slow. If the server stops first, the next start removes it.
         let (folder, turn) = (self.folder.clone(), self.turn.take());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             drop(runtime.spawn_blocking(move || drop((remove(&folder), turn))));
@@ -76,16 +77,16 @@ impl Drop for Staging {
     }
 }
 
-/// Returns whether there was such a folder.
+/// Removes the directory. Returns whether it existed and was removed.
 fn remove(folder: &Path) -> bool {
     let Err(error) = std::fs::remove_dir_all(folder) else { return true };
     if error.kind() != io::ErrorKind::NotFound {
-        tracing::error!(error = %error, "{}: this folder cannot be removed; restores fail until it is", folder.display());
+        tracing::error!(error = %error, "{}: this directory cannot be removed; restores fail until it is", folder.display());
     }
     false
 }
 
-/// A body that ends with an error before it fills the disk.
+/// Body reader that fails before the disk fills up.
 struct WithinSpace<'a> {
     body: &'a mut dyn Read,
     app: &'a App,

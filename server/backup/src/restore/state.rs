@@ -1,7 +1,7 @@
-//! Replaces the whole state of a node by that of a backup.
+//! Replaces a node's whole state with that of a backup.
 //!
-//! Nothing changes until the backup is unpacked and checked. Then a marker file is written, and the database is installed in one
-//! atomic step. The rest is done by `cluster::restore` once the node is unsealed, also after a crash.
+//! Nothing changes until the backup is unpacked and verified. Then a marker file is written and the database is
+//! installed atomically. `cluster::restore` completes the restore once the node is unsealed, even after a crash.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,13 +25,13 @@ use serde_json::json;
 use super::staging::Staging;
 use crate::format::{Manifest, Summary, Unpacked};
 
-/// Log entries that are skipped, so that the restored state lies beyond whatever is still being written.
+/// Number of log indexes to skip, so that the restored state is ahead of any write still in flight.
 const INDEX_GAP: u64 = 1_000_000;
-/// How long the answer waits for the node to serve, and how often it looks.
+/// Timeout and poll interval for waiting until the node serves requests.
 const FINISH_MAX: Duration = Duration::from_secs(600);
 const FINISH_LOOK: Duration = Duration::from_millis(20);
 
-/// What a restore may replace.
+/// The kind of node that a restore may overwrite.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     /// A node without data.
@@ -42,23 +42,24 @@ pub enum Target {
     AnyKeys,
 }
 
-/// What opened a seal of the backup.
+/// Keys obtained by opening one of the backup's seals.
 struct Opener {
     root: RootKey,
-    /// The key, if it is that of a node's key file.
+    /// The key that opened the seal, if it came from a node's key file.
     key_file: Option<Secret<[u8; 32]>>,
 }
 
 /// A database that is ready to be installed.
 struct Prepared {
     summary: Summary,
-    /// `None` if people unseal it afterwards.
+    /// `None` if operators unseal the node afterwards.
     keys: Option<OpenedKeys>,
-    /// Whether the node unseals by a key file that did not open the backup.
+    /// Whether the node's key file differs from the key that opened the backup.
     other_key_file: bool,
 }
 
-/// `sys/restore/check`: whether this node would take the backup with this manifest, and whether its own key file opens it.
+/// `sys/restore/check`: reports whether this node would accept a backup with this manifest, and whether its key file
+/// opens it.
 pub(super) async fn check(context: &Context<'_>) -> Result<Answer, Refusal> {
     demand_target(context.worker, Target::Uninitialised)?;
     let manifest: Manifest = serde_json::from_slice(&context.request.body)
@@ -124,7 +125,8 @@ pub fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
              to replace all data of a single node: `keyward operator raft snapshot restore FILE`",
         ));
     }
-    // WHY not `is_alone`: that is false while a single node changes its own address. A node that was let in has a row first.
+    // `is_alone` is unsuitable: it is false while a single node changes its address. An admitted node has a row before
+    // it becomes a member.
     let (node, own) = (worker.app.barrier.node(), worker.app.cluster.number());
     let others_are_let_in = rows::nodes(worker.reader())?.iter().any(|(number, _)| *number != own);
     if others_are_let_in || !node.members().iter().map(|member| member.node).eq([own]) {
@@ -148,7 +150,7 @@ fn needs_force(manifest: &Manifest) -> Refusal {
     ))
 }
 
-/// Opens a seal of the backup with the `given` keys, which must fit, or else with this node's key file, if that fits.
+/// Opens one of the backup's seals with the `given` keys, which must match. Without any, tries this node's key file.
 fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Option<Opener>, Refusal> {
     let by_key_files = manifest.seals.iter().any(seal::restore::is_of_a_node);
     let configured = app.config.seal.kind.name();
@@ -170,12 +172,12 @@ fn opener(app: &App, manifest: &Manifest, given: &[SecretBytes]) -> Result<Optio
     Ok(own.and_then(|key| open(&files, &[SecretBytes::new(key.expose().to_vec())])))
 }
 
-/// Checks the signatures where a key is at hand, and gives the database the seals by which this node will start.
+/// Verifies the signatures if a key is available, and writes the seals this node will start with into the database.
 fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prepared, Refusal> {
     let (manifest, entropy) = (&unpacked.summary.manifest, app.barrier.entropy());
     let present = app.barrier.keyring().ok().filter(|keys| keys.domain() == manifest.domain);
     if let Some(present) = present {
-        // The present seals stay: those of the backup may have been replaced for a reason, and their keys discarded.
+        // Keep the current seals: the backup's may have been replaced deliberately, and their keys discarded.
         let (keys, seals) = (unpacked.open(&present.root)?, Seals::load(&app.store.reader().map_err(storage)?)?);
         if seals.has_rollout() {
             return Err(Refusal::malformed(
@@ -203,7 +205,7 @@ fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prep
     if by_key_files {
         let own = key_file::ensure_as(&app.config, given.as_ref(), entropy).map_err(unusable)?;
         other_key_file = given.as_ref().is_none_or(|given| given.expose() != own.expose());
-        // The key in the operator's safe must open later backups, too.
+        // The operator's saved key must also open later backups.
         let files = [own].into_iter().chain(given.filter(|_| other_key_file));
         let seals =
             seal::restore::adopted(&manifest.seals, (&root, manifest.domain), app.cluster.node(), files, entropy)?;
@@ -212,7 +214,7 @@ fn prepare(app: &App, unpacked: Unpacked, opener: Option<Opener>) -> Result<Prep
     Ok(Prepared { summary: unpacked.summary, keys: Some(keys), other_key_file })
 }
 
-/// The step that cannot be taken back. Returns the new id of the cluster.
+/// Installs the backup, irreversibly. Returns the new cluster ID.
 async fn install(
     context: &Context<'_>,
     target: Target,
@@ -225,7 +227,7 @@ async fn install(
     if target == Target::Uninitialised {
         founding::claim(app).await?;
     }
-    // No init, unseal, rotation or first join token comes in between.
+    // Excludes a concurrent init, unseal, rotation or first join token.
     let _turns = (app.rotating.lock().await, app.cluster.changing.lock().await);
     demand_target(context.worker, target)?;
     if (target != Target::Uninitialised && app.barrier.is_sealed()) || (target == Target::SameKeys && keys.is_none()) {

@@ -1,4 +1,4 @@
-//! The section `[backup]`: where scheduled backups go, how often, and how many stay.
+//! The `[backup]` section: destination, interval and retention of scheduled backups.
 
 use std::path::{self, Path, PathBuf};
 
@@ -16,13 +16,13 @@ const KEEP_MAX: usize = 10_000;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Backup {
-    /// A folder, or `s3://bucket/prefix`. Without one there is no schedule.
+    /// A directory or `s3://bucket/prefix`. If unset, no backups are scheduled.
     pub destination: Option<Location>,
-    /// The length of a period, which has one backup.
+    /// Interval between backups.
     pub interval_s: u32,
-    /// How many of the newest backups stay; 0 = all.
+    /// Number of most recent backups to retain; 0 = all.
     pub keep: usize,
-    /// For how many days the last backup of the day stays, too.
+    /// Number of days for which the last backup of the day is also retained.
     pub keep_daily: usize,
     /// The URL of an S3-compatible store; default Amazon S3.
     pub s3_endpoint: Option<String>,
@@ -50,7 +50,7 @@ impl Default for Backup {
 }
 
 impl Backup {
-    /// A destination that is unavailable is no error here: the server must start without it.
+    /// Validates the settings. An unavailable destination is not an error, because the server must start without it.
     pub(super) fn check(&self, data: &Path) -> Result<(), String> {
         if !(1..=INTERVAL_S_MAX).contains(&self.interval_s) {
             return Err(format!("backup.interval_s must be from 1 to {INTERVAL_S_MAX}"));

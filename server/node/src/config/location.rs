@@ -1,11 +1,11 @@
-//! How people name a destination.
+//! Parsing and display of backup destinations.
 
 use std::fmt;
 use std::path::{self, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// A folder, or `s3://bucket/prefix`. Its text ends with a slash, so that a file name can follow.
+/// A directory or `s3://bucket/prefix`. Displayed with a trailing slash, so that a file name can be appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Location {

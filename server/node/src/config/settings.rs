@@ -1,11 +1,11 @@
-//! Every setting by its full name with what it takes, and what is wrong with a file, said in these words.
+//! The table of all settings, and configuration error messages built from it.
 
 use std::ops::Range;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// Full name, and what is expected with an example. A test holds it against [`Config`](super::Config).
+/// Full name and expected value, with an example. A test checks this against [`Config`](super::Config).
 const SETTINGS: &[(&str, &str)] = &[
     ("data", "a folder, like \"/var/lib/keyward\""),
     ("listen.address", ADDRESS),
@@ -62,20 +62,20 @@ const SETTINGS: &[(&str, &str)] = &[
 const ADDRESS: &str = "an address and port, like \"127.0.0.1:8200\"; a name in it must be known to this machine";
 const YES_OR_NO: &str = "true or false, without quotes";
 
-/// Names that are this alike are taken for a slip.
+/// Minimum similarity for a name to be treated as a typo.
 const ALIKE: f64 = 0.8;
-/// How much of a value is repeated in a message.
+/// Maximum number of characters of a value quoted in a message.
 const SHOWN_CHARS: usize = 60;
 
-/// A setting as it stands in a file.
+/// A setting or section found in a file.
 struct Found<'a> {
     name: String,
-    /// Where its value is.
+    /// Byte range of the value.
     place: Range<usize>,
     value: &'a DeValue<'a>,
 }
 
-/// All settings and sections of a file, in its order.
+/// Collects all settings and sections of a file, in file order.
 fn found<'a>(table: &'a DeTable<'a>, prefix: &str, out: &mut Vec<Found<'a>>) {
     for (key, value) in table {
         let name = format!("{prefix}{}", key.get_ref());
@@ -87,7 +87,7 @@ fn found<'a>(table: &'a DeTable<'a>, prefix: &str, out: &mut Vec<Found<'a>>) {
     out.sort_by_key(|found| found.place.start);
 }
 
-/// What is wrong with a file that is TOML: each name that is no setting, or else the value that did not fit.
+/// Explains why valid TOML was rejected: lists each unknown name, or else the invalid value.
 pub(super) fn explain(text: &str, table: &Spanned<DeTable<'_>>, error: &toml::de::Error) -> String {
     let mut all = Vec::new();
     found(table.get_ref(), "", &mut all);
@@ -96,7 +96,7 @@ pub(super) fn explain(text: &str, table: &Spanned<DeTable<'_>>, error: &toml::de
         return misplaced.join("\n");
     }
     let at = error.span().unwrap_or_default();
-    // The innermost: a table holds the places of all that is in it.
+    // Take the innermost match: a table's span includes those of its entries.
     let found = all.iter().rfind(|found| found.place.start <= at.start && at.end <= found.place.end);
     match found.and_then(|found| Some((found, expected(&found.name)?))) {
         Some((found, expected)) => {
@@ -111,7 +111,7 @@ fn expected(name: &str) -> Option<&'static str> {
     SETTINGS.iter().find(|(known, _)| *known == name).map(|(_, expected)| *expected)
 }
 
-/// What is wrong with a name, or with a section that is none.
+/// Returns the error for an unknown name, or for a section used as a setting.
 fn misplaced(text: &str, found: &Found<'_>) -> Option<String> {
     let (name, is_table) = (found.name.as_str(), matches!(found.value, DeValue::Table(_)));
     if expected(name).is_some() {
@@ -125,7 +125,7 @@ fn misplaced(text: &str, found: &Found<'_>) -> Option<String> {
         (Some(first), false) => {
             Some(format!("line {line}: `{name}` is a section, not a setting: it holds settings like `{first}`"))
         }
-        // What is in it is named.
+        // Its entries are reported individually.
         (None, true) if !matches!(found.value, DeValue::Table(table) if table.is_empty()) => None,
         (None, _) => {
             let meant = near(name).map(|known| format!("; did you mean `{known}`?")).unwrap_or_default();
@@ -134,7 +134,7 @@ fn misplaced(text: &str, found: &Found<'_>) -> Option<String> {
     }
 }
 
-/// The setting that is most likely meant: the same word in another section, or a word that is nearly the same.
+/// Suggests the most likely intended setting: the same key in another section, or a similar key.
 fn near(name: &str) -> Option<&'static str> {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_lowercase();
     let alike = |known: &str| {
@@ -147,7 +147,7 @@ fn near(name: &str) -> Option<&'static str> {
     best.map(|(_, known)| known).filter(|known| alike(known) >= ALIKE)
 }
 
-/// What is wrong with a file that is no TOML.
+/// Explains a TOML syntax error.
 pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
     let at = error.span().unwrap_or_default().start;
     let number = line(text, at);
@@ -170,7 +170,7 @@ pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
     format!("line {number} is not TOML: {}\n  {shown}{hint}", error.message().replace('\n', ", "))
 }
 
-/// The line of the value of this setting.
+/// Returns the line number of a setting's value.
 pub(super) fn line_of(text: &str, table: &Spanned<DeTable<'_>>, name: &str) -> Option<usize> {
     let mut all = Vec::new();
     found(table.get_ref(), "", &mut all);
@@ -195,8 +195,8 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn every_setting_is_here_and_no_other() {
-        // Those without a default are not written.
+    fn settings_table_matches_config() {
+        // Settings without a default are not serialised unless set.
         let mut config = Config::default();
         (config.listen.certificate, config.listen.key) = (Some("c".into()), Some("k".into()));
         config.seal.key_file = Some("k".into());
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_line_and_name() {
+    fn errors_include_line_and_setting_name() {
         for (text, told) in [
             (
                 "\n[listen]\nadress = \"x\"",
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_looked_up() {
+    fn resolves_host_names() {
         let config =
             Config::parse("[listen]\naddress = \"localhost:8200\"\n[cluster]\nlisten = \"localhost:1\"").unwrap();
         assert!(config.listen.address.ip().is_loopback());

@@ -1,5 +1,5 @@
-//! Client certificates. The handshake proves that a client holds the key of its certificate, and nothing more: which issuers
-//! are trusted is up to the roles of the `cert` log-in method.
+//! Client certificates. The handshake only proves that the client holds the certificate's key; roles of the `cert` auth
+//! method decide which issuers are trusted.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,11 +11,11 @@ use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// The first format of the data whose members know client certificates.
+/// The first data format that supports client certificates.
 pub const FORMAT: u32 = 4;
-/// Bytes of a chain. A longer one counts as no certificate.
+/// Maximum chain size. A larger chain is treated as no certificate.
 pub const CHAIN_BYTES_MAX: usize = 16 << 10;
-/// Certificates in a chain. A longer one counts as no certificate.
+/// Maximum number of certificates in a chain. A longer chain is treated as no certificate.
 pub const CHAIN_LENGTH_MAX: usize = 8;
 
 /// A certificate whose key the client holds, and the unverified rest of the chain that it sent.
@@ -57,7 +57,7 @@ impl ClientCertificate {
         chain.map(|certificate| URL_SAFE_NO_PAD.encode(certificate)).collect::<Vec<_>>().join(",")
     }
 
-    /// Reads what [`ClientCertificate::encode`] wrote.
+    /// Parses the output of [`ClientCertificate::encode`].
     pub fn decode(text: &str) -> Option<Self> {
         let chain = text.split(',').map(|part| URL_SAFE_NO_PAD.decode(part).ok().map(CertificateDer::from));
         Self::new(&chain.collect::<Option<Vec<_>>>()?)
@@ -101,7 +101,7 @@ impl ClientCertVerifier for AnyIssuer {
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = public_key(certificate)?;
         let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        // A scheme of TLS 1.2 names no curve, so it stands for several algorithms.
+        // A TLS 1.2 scheme names no curve, so it maps to several algorithms.
         let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
         if algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok()) {
@@ -125,8 +125,8 @@ impl ClientCertVerifier for AnyIssuer {
     }
 }
 
-/// WHY the key alone: webpki refuses some certificates, such as those of X.509 version 1. A client that has one configured must
-/// still be able to connect and use its token.
+/// Extracts only the public key, because webpki rejects some certificates, such as X.509 version 1. A client configured
+/// with one must still be able to connect and use its token.
 fn public_key<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'a>, Error> {
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
     Ok(parsed.tbs_certificate.subject_pki.raw.into())
@@ -146,7 +146,7 @@ mod tests {
     use crate::tls::Acceptor;
 
     #[tokio::test]
-    async fn a_certificate_counts_only_with_its_key() {
+    async fn client_certificate_requires_matching_key() {
         let (folder, now) = (tempfile::tempdir().unwrap(), UnixTime::now().as_secs().try_into().unwrap());
         let acceptor = Acceptor::from_config(&Listen::default(), folder.path(), now).unwrap().unwrap();
         let mut roots = RootCertStore::empty();

@@ -1,4 +1,4 @@
-//! A certificate with its chain, and its private key: read from PEM files as people save them, and looked at.
+//! Loads and validates a certificate chain and its private key from PEM files.
 
 use std::io;
 use std::net::IpAddr;
@@ -17,19 +17,19 @@ use crate::files;
 
 /// A certificate and the key that belongs to it.
 pub(super) struct Pair {
-    /// What a listener needs.
+    /// TLS configuration for the listener.
     pub(super) config: Arc<ServerConfig>,
-    /// When the certificate is good; `None` if it does not say so in a form that is understood.
+    /// Validity period; `None` if the certificate cannot be parsed.
     validity: Option<Validity>,
     /// The names and addresses that the certificate is for.
     pub(super) names: Vec<String>,
 }
 
 impl Pair {
-    /// Reads both. `asks_clients` says whether the listener asks for client certificates.
+    /// Reads both files. `requests_client_certs` is whether the listener requests client certificates.
     ///
     /// # Errors
-    /// [`TlsError`] with the file and what is wrong, also where the two do not belong together.
+    /// [`TlsError`] with the file and the cause, including a key that does not match the certificate.
     pub(super) fn read(certificate: &Path, key: &Path, asks_clients: bool) -> Result<Self, TlsError> {
         let content = |path: &Path, why: String| TlsError::Content { path: path.to_owned(), why };
         let text = pem(certificate)?;
@@ -74,12 +74,12 @@ impl Pair {
         Ok(Self { config: Arc::new(config), validity, names })
     }
 
-    /// The second until which the certificate is good.
+    /// Expiry of the certificate in Unix seconds.
     pub(super) fn until_s(&self) -> Option<i64> {
         self.validity.as_ref().map(|validity| validity.not_after.timestamp())
     }
 
-    /// Why clients refuse the certificate at this second, if they do.
+    /// Returns an error message if `now_s` is outside the validity period.
     pub(super) fn out_of_time(&self, now_s: i64) -> Option<String> {
         let Validity { not_before, not_after } = self.validity.as_ref()?;
         if now_s > not_after.timestamp() {
@@ -108,7 +108,7 @@ fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
     names.value.general_names.iter().filter_map(name).collect()
 }
 
-/// The text of a PEM file, without what a paste from elsewhere puts before its lines.
+/// Reads a PEM file, trimming any indentation introduced by pasting.
 fn pem(path: &Path) -> Result<String, TlsError> {
     let file = |source| TlsError::File { path: path.to_owned(), source };
     match files::read_text(path) {
@@ -123,7 +123,7 @@ fn pem(path: &Path) -> Result<String, TlsError> {
     }
 }
 
-/// What a PEM file holds instead of what was looked for.
+/// Describes a PEM file that lacks the `wanted` item.
 fn holds_no(wanted: &str, text: &str) -> String {
     let hint = if text.contains("BEGIN ENCRYPTED PRIVATE KEY") {
         ", but one that a passphrase protects: take that away with `openssl pkey`"
@@ -150,7 +150,7 @@ mod tests {
     const DAY_S: i64 = 86_400;
     const NOW_S: i64 = 1_800_000_000;
 
-    /// A certificate that is good for a day from `NOW_S` on, and its key.
+    /// Generates a certificate valid for a day from `NOW_S`, and its key.
     fn made() -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(["keyward.example", "::1", "10.0.0.1"].map(str::to_owned)).unwrap();
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_as_people_save_them() {
+    fn accepts_common_pem_variations() {
         let (certificate, key) = made();
         let forms: [fn(&str) -> Vec<u8>; 6] = [
             |text| text.replace('\n', "\r\n").into_bytes(),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_with_its_cause() {
+    fn rejects_unusable_files_with_cause() {
         let ((certificate, key), (other, _)) = (made(), made());
         for (certificate, key, told) in [
             (certificate.as_str(), "", "x.key: holds no private key: it is empty"),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_out_of_its_time_is_told() {
+    fn reports_certificate_outside_validity() {
         let (certificate, key) = made();
         let pair = read(certificate.as_bytes(), key.as_bytes()).unwrap();
         assert_eq!(pair.names, ["keyward.example", "::1", "10.0.0.1"]);

@@ -17,19 +17,20 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
-/// The lane's name in ALPN.
+/// ALPN protocol name for discovery.
 pub(crate) const LANE: &[u8] = b"keyward-discover/1";
-/// The name in every such certificate. It is no domain of anybody's.
+/// The name in every discovery certificate. Not a real domain.
 pub(super) const NAME: &str = "peer.keyward";
 
-/// For accepting and for dialling.
+/// Server and client TLS configurations.
 pub(super) struct Configs {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
 }
 
 impl Configs {
-    /// Those of a holder of `secret`. The certificate lasts as long as the process, whatever the clocks say.
+    /// Derives the configurations from `secret`. The certificate stays valid for the life of the process, regardless of
+    /// clock skew.
     pub(super) fn of(secret: &Secret<[u8; 32]>) -> Result<Self, Box<dyn Error>> {
         let mut seed = Secret::new([0; 32]);
         let extracted = Salt::new(HKDF_SHA256, b"").extract(secret.expose());
@@ -73,7 +74,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether the dialling side and the accepting side take each other.
+    /// Returns whether the handshake succeeds on the client and on the server.
     async fn shake(client: Arc<ClientConfig>, server: &Configs) -> (bool, bool) {
         let (near, far) = tokio::io::duplex(1 << 16);
         let dialling = TlsConnector::from(client).connect(ServerName::try_from(NAME).unwrap(), near);
@@ -87,7 +88,7 @@ mod tests {
         let (one, same, other) = (of(1), of(1), of(2));
         assert_eq!(shake(Arc::clone(&same.client), &one).await, (true, true));
         assert_eq!(shake(Arc::clone(&other.client), &one).await, (false, false));
-        // One that believes the server, and shows a certificate of another secret.
+        // A client that trusts the server but presents a certificate from another secret.
         let mut believing = (*same.client).clone();
         believing.client_auth_cert_resolver = Arc::clone(&other.client.client_auth_cert_resolver);
         assert_eq!(shake(Arc::new(believing), &one).await, (true, false));

@@ -32,7 +32,7 @@ fn trust(authority: &Authority, number: u64) -> Trust {
     trust_at(authority, number, now_s())
 }
 
-/// What each side got: the lane and the peer that the server saw, or why not.
+/// Runs a handshake. Returns the protocol and peer that the server saw, or the errors.
 fn shake(
     server: &Trust,
     client: Arc<ClientConfig>,
@@ -45,7 +45,8 @@ fn shake(
         let dialling = async {
             use tokio::io::AsyncReadExt as _;
             let mut stream = TlsConnector::from(client).connect(name, near).await?;
-            // The server judges the client's certificate after the client is done: its verdict comes as the first bytes.
+            // The server verifies the client's certificate after the client has finished, so a rejection arrives on the
+            // first read.
             stream.read(&mut [0]).await
         };
         let accepted = async {
@@ -64,7 +65,7 @@ fn shake(
 }
 
 #[test]
-fn members_know_each_other_by_number_and_lane() {
+fn handshake_yields_peer_id_and_protocol() {
     let authority = Authority::generate(CLUSTER, now_s()).unwrap();
     let (one, two) = (trust(&authority, 1), trust(&authority, 2));
     assert!(two.client(Lane::Join, 1).is_err());
@@ -72,14 +73,14 @@ fn members_know_each_other_by_number_and_lane() {
         let (config, name) = two.client(lane, 1).unwrap();
         assert_eq!(shake(&one, config, name), Ok((Some(lane), Some(2))));
     }
-    // Another member answers than the one that was meant.
+    // A member other than the intended one responds.
     let (config, name) = two.client(Lane::Raft, 3).unwrap();
     let error = shake(&one, config, name).unwrap_err();
     assert!(error.contains("not valid for name") || error.contains("NotValidForName"), "{error}");
 }
 
 #[test]
-fn another_cluster_and_an_ended_certificate_are_refused() {
+fn rejects_other_cluster_and_expired_certificate() {
     let (ours, theirs) =
         (Authority::generate(CLUSTER, now_s()).unwrap(), Authority::generate(CLUSTER, now_s()).unwrap());
     let (one, stranger) = (trust(&ours, 1), trust(&theirs, 2));
@@ -95,7 +96,7 @@ fn another_cluster_and_an_ended_certificate_are_refused() {
 }
 
 #[test]
-fn a_node_that_joins_finds_the_authority_of_its_token_and_no_other() {
+fn joining_node_trusts_only_pinned_authority() {
     let authority = Authority::generate(CLUSTER, now_s()).unwrap();
     let one = trust(&authority, 1);
     let hash = authority::fingerprint(authority.certificate());
@@ -105,14 +106,14 @@ fn a_node_that_joins_finds_the_authority_of_its_token_and_no_other() {
         let (config, name) = pinned(cluster, hash).unwrap();
         assert!(shake(&one, config, name).is_err());
     }
-    // The hash of the leaf is not that of an authority.
+    // Pinning the leaf's hash does not work.
     let leaf = authority::fingerprint(one.held().certified.cert.first().unwrap());
     let (config, name) = pinned(CLUSTER, leaf).unwrap();
     assert!(shake(&one, config, name).is_err());
 }
 
 #[test]
-fn certificates_of_the_api_are_not_taken() {
+fn rejects_api_certificates() {
     let authority = Authority::generate(CLUSTER, now_s()).unwrap();
     let one = trust(&authority, 1);
     let api = rcgen::generate_simple_self_signed(vec![names::of_node(CLUSTER, 2)]).unwrap();
@@ -144,7 +145,7 @@ fn tls_1_2_and_unknown_protocols_are_refused() {
             .with_root_certificates(roots(std::slice::from_ref(authority.certificate())).unwrap());
         let mut config = builder.with_no_client_auth();
         config.alpn_protocols = alpn;
-        // Without ALPN there is a connection, but no lane that it could take.
+        // Without ALPN the handshake succeeds, but no protocol is negotiated.
         assert_eq!(shake(&one, Arc::new(config), name()).ok(), taken.then_some((None, None)));
     }
 }

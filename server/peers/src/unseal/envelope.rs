@@ -1,9 +1,8 @@
-//! The envelope in which the root key goes to a member: HPKE (RFC 9180), to a key that the member drew for this one question.
+//! Encrypts the root key for a member with HPKE (RFC 9180), to a key generated for one request.
 //!
-//! TLS alone would do for the wire. The envelope is for what lies behind it: the root key is in no buffer of a connection,
-//! and it opens for one process, in one session, between two certificates, for one state of the seals. All of that goes into
-//! HPKE's `info`, which each side makes of what it knows by itself: a key or an envelope that was carried elsewhere is worth
-//! nothing there.
+//! TLS already protects the wire. The envelope also keeps the root key out of connection buffers, and binds it to one
+//! process, one session, two certificates and one seal generation. Each side builds HPKE's `info` from its own view of
+//! these, so a key or envelope is useless elsewhere.
 
 use keyward_crypto::RootKey;
 use keyward_model::{Id, Secret, SecretBytes};
@@ -11,34 +10,34 @@ use keyward_state::seal::Generation;
 use rustls::crypto::aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_AES_256 as SUITE;
 use rustls::crypto::hpke::{EncapsulatedSecret, Hpke as _, HpkePrivateKey, HpkePublicKey};
 
-/// Label of the exporter of the TLS session that an envelope belongs to.
+/// TLS exporter label that binds an envelope to its session.
 pub const EXPORTER: &[u8] = b"EXPORTER-keyward-peer-unseal-1";
-/// What every `info` begins with.
+/// Prefix of every `info`.
 const LABEL: &[u8] = b"keyward peer unseal 1";
 
 /// One side of the exchange, by its certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Party {
-    /// The number that Raft knows it by.
+    /// Raft ID.
     pub number: u64,
-    /// SHA-256 of the certificate that it showed in this session.
+    /// SHA-256 of the certificate it presented in this session.
     pub certificate: [u8; 32],
 }
 
-/// What an envelope is bound to.
+/// The context an envelope is bound to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bond {
     /// The cluster.
     pub cluster: Id,
     /// The installation, to which the seals are bound, too.
     pub domain: Id,
-    /// Who gives.
+    /// The node sending the root key.
     pub giver: Party,
-    /// Who asks.
+    /// The node requesting it.
     pub asker: Party,
-    /// The seals and the keyring that both have.
+    /// The seal and keyring generation of both nodes.
     pub generation: Generation,
-    /// What TLS exports for [`EXPORTER`]: the same for both ends of one session, and for nobody else.
+    /// TLS exporter value for [`EXPORTER`], shared only by the two ends of one session.
     pub session: [u8; 32],
 }
 
@@ -48,22 +47,22 @@ pub struct Recipient {
     private: HpkePrivateKey,
 }
 
-/// A root key under way.
+/// An encrypted root key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
     /// The ephemeral public key.
     pub encapsulated: Vec<u8>,
-    /// The root key, sealed.
+    /// The ciphertext.
     pub sealed: Vec<u8>,
 }
 
-/// Why an envelope is not made or not opened. Which part did not fit is not known.
+/// An envelope could not be sealed or opened. The mismatching part cannot be determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the envelope of the root key is not for this node, this session or this state of the seals")]
 pub struct Unfit;
 
 impl Bond {
-    /// Every member has a fixed length, so that no two bonds read the same.
+    /// Encodes the binding. All fields have a fixed length, so the encoding is unambiguous.
     fn info(&self) -> Vec<u8> {
         let party = |party: &Party| [&party.number.to_be_bytes()[..], &party.certificate].concat();
         let Generation { seals, keyring } = self.generation;
@@ -82,24 +81,24 @@ impl Bond {
 }
 
 impl Recipient {
-    /// Draws a key pair.
+    /// Generates a key pair.
     ///
     /// # Errors
-    /// The library has no randomness.
+    /// Random number generation failed.
     pub fn draw() -> Result<Self, rustls::Error> {
         let (public, private) = SUITE.generate_key_pair()?;
         Ok(Self { public, private })
     }
 
-    /// The public half.
+    /// The public key.
     pub fn public(&self) -> &[u8] {
         &self.public.0
     }
 
-    /// Opens the envelope that was made for this key and `bond`. The key is good for one.
+    /// Opens the envelope for this key and `binding`, consuming the key.
     ///
     /// # Errors
-    /// [`Unfit`].
+    /// [`EnvelopeError`].
     pub fn open(self, envelope: &Envelope, bond: &Bond) -> Result<RootKey, Unfit> {
         let encapsulated = EncapsulatedSecret(envelope.encapsulated.clone());
         let opened = SUITE.open(&encapsulated, &bond.info(), &[], &envelope.sealed, &self.private);
@@ -115,10 +114,10 @@ impl std::fmt::Debug for Recipient {
     }
 }
 
-/// Puts the root key into an envelope for the public key `to`.
+/// Encrypts the root key to the public key `to`.
 ///
 /// # Errors
-/// [`Unfit`]: `to` is no key.
+/// [`EnvelopeError`] if `to` is not a valid key.
 pub fn seal(root: &RootKey, to: &[u8], bond: &Bond) -> Result<Envelope, Unfit> {
     let sealed = SUITE.seal(&bond.info(), &[], root.expose(), &HpkePublicKey(to.to_vec()));
     let (encapsulated, sealed) = sealed.map_err(|_| Unfit)?;
@@ -145,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_root_key_arrives_and_is_not_seen_on_the_way() {
+    fn root_key_round_trips_encrypted() {
         let recipient = Recipient::draw().unwrap();
         let envelope = seal(&root(), recipient.public(), &BOND).unwrap();
         let again = seal(&root(), recipient.public(), &BOND).unwrap();
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn it_opens_for_this_key_and_this_bond_only() {
+    fn opens_only_with_same_key_and_binding() {
         let other = |change: fn(&mut Bond)| {
             let mut bond = BOND;
             change(&mut bond);
@@ -184,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_on_the_way_does_not_open() {
+    fn rejects_modified_envelope() {
         for place in 0..4 {
             let recipient = Recipient::draw().unwrap();
             let mut envelope = seal(&root(), recipient.public(), &BOND).unwrap();
@@ -199,8 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_gets_nothing() {
-        // Points of small order would make the secret known to everybody.
+    fn rejects_invalid_public_key() {
+        // Small-order points would make the shared secret predictable.
         for key in [&[][..], &[7; 31], &[7; 33], &[0; 32]] {
             assert_eq!(seal(&root(), key, &BOND).unwrap_err(), Unfit, "{key:?}");
         }

@@ -1,5 +1,4 @@
-//! That people sealed this node. It stays sealed until people unseal it, also over restarts: no other node undoes what they
-//! did.
+//! Marks a manual seal, which peers must not undo. The node stays sealed across restarts until an operator unseals it.
 
 use std::fs;
 use std::io;
@@ -8,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use keyward_node::files;
 
-/// The file that outlives the process. What stands in it does not matter.
+/// Marker file. Its content is ignored.
 const FILE: &str = "sealed-by-hand";
 
-/// Whether the node was sealed by hand.
+/// Whether the node was sealed manually.
 #[derive(Debug)]
 pub struct Hold {
     path: PathBuf,
@@ -19,24 +18,24 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// As the node's folder for its cluster says.
+    /// Loads the marker from the node's cluster directory.
     pub fn of_folder(folder: &Path) -> Self {
         let path = folder.join(FILE);
-        // A file that cannot be looked for is one that may be there.
+        // If the check fails, assume the marker exists.
         Self { is_set: AtomicBool::new(path.try_exists().unwrap_or(true)), path }
     }
 
-    /// Whether nobody but people may unseal the node.
+    /// Whether only an operator may unseal the node.
     pub fn is_set(&self) -> bool {
         self.is_set.load(Ordering::Acquire)
     }
 
-    /// Sealed by hand, for this process. [`Hold::keep`] makes it so for the next ones.
+    /// Sets the flag for this process. [`ManualSeal::save`] persists it.
     pub fn set(&self) {
         self.is_set.store(true, Ordering::Release);
     }
 
-    /// Writes down what holds now, for the next start. A node that is alone has nobody to ask, and keeps nothing. Blocks.
+    /// Persists the flag for the next start. A standalone node has no peers to unseal it, and stores nothing. Blocks.
     ///
     /// # Errors
     /// The file cannot be written or removed.
@@ -51,7 +50,7 @@ impl Hold {
         }
     }
 
-    /// Unsealed by people, for this process.
+    /// Clears the flag for this process, after a manual unseal.
     pub fn clear(&self) {
         self.is_set.store(false, Ordering::Release);
     }
@@ -62,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_did_outlives_the_process() {
+    fn manual_seal_survives_restart() {
         let folder = tempfile::tempdir().unwrap();
         let hold = Hold::of_folder(folder.path());
         assert!(!hold.is_set());
@@ -74,7 +73,7 @@ mod tests {
         hold.clear();
         hold.keep().unwrap();
         assert!(!hold.is_set() && !Hold::of_folder(folder.path()).is_set());
-        // Alone, there is no such folder, and nobody to ask.
+        // A standalone node has no cluster directory and no peers.
         let alone = Hold::of_folder(&folder.path().join("none"));
         alone.set();
         alone.keep().unwrap();

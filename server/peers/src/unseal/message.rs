@@ -1,4 +1,4 @@
-//! What is said on the unseal lane: one question, one answer, in the frames of [`wire`](crate::wire).
+//! Messages of the unseal protocol: one request and one response, framed as in [`wire`](crate::wire).
 
 use std::io;
 
@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::unseal::envelope::Envelope;
 
-/// What a sealed member says.
+/// Request from a sealed member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Question {
-    /// The public key that the envelope is to be for, base64.
+    /// Public key to encrypt the envelope to, base64.
     pub key: String,
-    /// The seals and the keyring that it has.
+    /// The requester's seal and keyring generation.
     pub generation: Generation,
 }
 
-/// What an unsealed one says to that.
+/// Response from an unsealed member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
@@ -26,32 +26,32 @@ pub enum Answer {
     Given {
         /// The ephemeral public key, base64.
         encapsulated: String,
-        /// The root key, sealed, base64.
+        /// The encrypted root key, base64.
         sealed: String,
     },
-    /// No, and why, for whoever runs the node.
+    /// The request was rejected.
     Refused {
-        /// The reason.
+        /// The reason, for the operator.
         text: String,
     },
 }
 
 impl Answer {
-    /// Says why not.
+    /// Creates a rejection.
     pub fn refused(text: impl Into<String>) -> Self {
         Self::Refused { text: text.into() }
     }
 
-    /// Hands an envelope over.
+    /// Creates a response carrying `envelope`.
     pub fn given(envelope: &Envelope) -> Self {
         let Envelope { encapsulated, sealed } = envelope;
         Self::Given { encapsulated: STANDARD.encode(encapsulated), sealed: STANDARD.encode(sealed) }
     }
 
-    /// The envelope in it.
+    /// Extracts the envelope.
     ///
     /// # Errors
-    /// It was refused, or is not well formed.
+    /// The response is a rejection or is malformed.
     pub fn envelope(self) -> io::Result<Envelope> {
         let bytes =
             |text: &str| STANDARD.decode(text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
@@ -73,7 +73,7 @@ mod tests {
     use crate::wire::encode;
 
     #[test]
-    fn they_read_back_and_rubbish_is_none() {
+    fn messages_round_trip_and_reject_garbage() {
         let question = Question { key: "AA==".into(), generation: Generation { seals: 1, keyring: 2 } };
         assert_eq!(decode::<Question>(&encode(&question).unwrap()).unwrap(), question);
         let envelope = Envelope { encapsulated: vec![1; 32], sealed: vec![2; 48] };

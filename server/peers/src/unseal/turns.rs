@@ -1,17 +1,17 @@
-//! How often a member may ask for the root key.
+//! Rate limit for members' root key requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Questions of one member in one minute: one that gets nothing asks less and less often.
+/// Maximum requests per member per minute. A rejected member backs off.
 const PER_MINUTE_MAX: u32 = 12;
 
-/// How often members asked in the minute that is.
+/// Request counts per member in the current minute.
 #[derive(Debug, Default)]
 pub struct Turns(Mutex<BTreeMap<u64, (i64, u32)>>);
 
 impl Turns {
-    /// Takes a turn; `false` if the member had too many.
+    /// Counts a request. Returns `false` if the member is over the limit.
     pub fn take(&self, member: u64, now_s: i64) -> bool {
         let mut turns = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let minute = now_s / 60;
@@ -21,7 +21,7 @@ impl Turns {
         *count <= PER_MINUTE_MAX
     }
 
-    /// As in the next minute.
+    /// Resets all counts, for tests.
     #[doc(hidden)]
     pub fn forget(&self) {
         self.0.lock().unwrap().clear();
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_has_so_many_turns_in_a_minute_and_the_others_theirs() {
+    fn limits_requests_per_member_per_minute() {
         let turns = Turns::default();
         assert!((0..PER_MINUTE_MAX).all(|_| turns.take(1, 60)));
         assert!(!turns.take(1, 119) && turns.take(2, 119));
