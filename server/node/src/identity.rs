@@ -53,7 +53,7 @@ pub enum IdentityError {
     },
     /// The file is corrupt or has an unsupported format.
     #[error(
-        "{path}: {why}\nit says who this node is and cannot be made up: restore it from a backup, or start with an empty data folder"
+        "{path}: {why}\nthis file identifies the node and cannot be regenerated: restore it from a backup, or start with an empty data folder"
     )]
     Damaged {
         /// The file's path.

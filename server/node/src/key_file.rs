@@ -97,7 +97,7 @@ fn write(path: &Path, key: &Secret<[u8; 32]>) -> Result<(), KeyFileError> {
         KeyFileError::Seal(format!(
             "{}: the key file cannot be made: {error}\n\
              its folder must be one that the server's user may write to (under systemd, name it in ReadWritePaths, too), or set \
-             seal.key_file to another place",
+             seal.key_file to another path",
             path.display()
         ))
     })
@@ -132,7 +132,7 @@ fn unreadable(error: KeyFileError) -> KeyFileError {
 fn no_key(path: &Path) -> KeyFileError {
     KeyFileError::Seal(format!(
         "{}: not a key: one line of base64 that holds 32 bytes is expected\n\
-         put the right file back; without it the data cannot be opened. For a new installation remove the file: a key is drawn",
+         put the right file back; without it the data cannot be opened. For a new installation remove the file: a new key is generated",
         path.display()
     ))
 }

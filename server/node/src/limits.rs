@@ -139,7 +139,7 @@ pub fn make_room(wanted: usize) -> usize {
     let seats = limit.current.map_or(wanted, |descriptors| seats(descriptors, wanted));
     if seats < wanted {
         tracing::warn!(
-            "{seats} connections are taken at once, not {wanted} (limits.connections_max): raise the limit of open files \
+            "connections are limited to {seats}, not {wanted} (limits.connections_max): raise the limit of open files \
              (`LimitNOFILE`, `ulimit -Hn`)"
         );
     }
@@ -181,7 +181,7 @@ impl Gate {
         self.refused.connections.note();
         let refused = self.refused.connections.get();
         if refused.is_power_of_two() {
-            tracing::warn!("{refused} connections were closed until now: limits.connections_max is reached");
+            tracing::warn!("{refused} connections were closed so far: limits.connections_max is reached");
         }
         let (_, stranger) = self.seats.strangers().pop_first()?;
         stranger.abort();

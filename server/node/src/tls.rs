@@ -335,7 +335,7 @@ mod tests {
         fs::write(&key, other).unwrap();
         assert!(acceptor.reload(now).unwrap_err().to_string().contains("does not belong"));
         issue(now - 100 * 86_400);
-        assert!(acceptor.reload(now).unwrap_err().to_string().contains("ended at"));
+        assert!(acceptor.reload(now).unwrap_err().to_string().contains("expired at"));
         assert!(Arc::ptr_eq(&in_use, &acceptor.loaded.load_full()));
         // Starting with it logs an error, but still serves clients that skip verification.
         assert!(Acceptor::from_config(&listen, folder.path(), now).is_ok());

@@ -126,10 +126,10 @@ impl Authority {
         let key = &request.public_key;
         let point = key.der_bytes();
         if key.algorithm() != &PKCS_ECDSA_P256_SHA256 || point.len() != POINT_BYTES || point.first() != Some(&4) {
-            return Err(AuthorityError::Request("its key is not one on P-256"));
+            return Err(AuthorityError::Request("its key is not a P-256 key"));
         }
         if request.params != empty() {
-            return Err(AuthorityError::Request("it asks for names or rights: those are not the node's to choose"));
+            return Err(AuthorityError::Request("it requests names or extensions, which only the authority sets"));
         }
         let mut params = empty();
         let Subject { cluster, node, number, incarnation } = subject;

@@ -125,7 +125,7 @@ impl Held {
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, CertificateError> {
         let facts =
-            Facts::of(&leaf).ok_or_else(|| CertificateError::Content("the certificate is not one of a node".into()))?;
+            Facts::of(&leaf).ok_or_else(|| CertificateError::Content("the certificate is not a node certificate".into()))?;
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let certified = CertifiedKey::from_der(vec![leaf, ca.clone()], key, &provider).map_err(content)?;
         Ok(Self { certified: Arc::new(certified), facts, issuer: ca })
@@ -144,7 +144,7 @@ impl Held {
         };
         let wrong = |path: &Path, why: &dyn std::fmt::Display| {
             CertificateError::Content(format!(
-                "{}: {why}\nput the file back from a backup, or remove this node from the cluster and let it join anew",
+                "{}: {why}\nput the file back from a backup, or remove this node from the cluster and join it again",
                 path.display()
             ))
         };

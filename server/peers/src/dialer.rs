@@ -23,7 +23,7 @@ pub struct Members(pub Arc<Cluster>);
 impl Dialer for Members {
     fn dial<'a>(&'a self, node: u64, address: &'a str) -> Dialing<'a> {
         Box::pin(async move {
-            let trust = self.0.trust().ok_or_else(|| io::Error::other("this node is not one of several"))?;
+            let trust = self.0.trust().ok_or_else(|| io::Error::other("this node is not a cluster member"))?;
             let dialled = dial(&trust, Lane::Raft, node, address).await.and_then(|stream| {
                 self.0.refuse_older(trust.shown(stream.get_ref().1.peer_certificates()))?;
                 Ok(stream)
@@ -49,6 +49,6 @@ pub async fn dial(trust: &Trust, lane: Lane, number: u64, address: &str) -> io::
     if stream.get_ref().1.alpn_protocol() == Some(lane.name()) {
         Ok(stream)
     } else {
-        Err(io::Error::new(io::ErrorKind::InvalidData, "the node does not speak this lane"))
+        Err(io::Error::new(io::ErrorKind::InvalidData, "the node does not support this ALPN protocol"))
     }
 }

@@ -74,10 +74,10 @@ pub enum JoinError {
     #[error("{0}")]
     Place(String),
     /// No node listed in the token could be reached.
-    #[error("no node of the cluster could be asked:\n{0}")]
+    #[error("no node of the cluster could be reached:\n{0}")]
     Unreachable(String),
     /// The cluster rejected the request.
-    #[error("the cluster refuses this node: {text}")]
+    #[error("the cluster rejected this node: {text}")]
     Refused {
         /// The kind of rejection.
         why: Why,
@@ -131,7 +131,7 @@ pub fn join(config: &Config, token: &str, clock: &dyn Clock, entropy: &dyn Entro
     }
     if let Some(other) = kept.as_ref().filter(|kept| kept.cluster != token.cluster) {
         let why = format!(
-            "it began to join another cluster ({})\nempty it, if nobody needs that any more",
+            "it began to join another cluster ({})\nempty it, if it is no longer needed",
             other.cluster.to_uuid()
         );
         return Err(JoinError::Folder { folder: config.data.clone(), why });
@@ -188,7 +188,7 @@ fn keep(
     let Pending { identity, applicant, seal_key, .. } = pending;
     let (leaf, trusted) = certificates(token, welcome)?;
     let ca =
-        trusted.first().cloned().ok_or_else(|| CertificateError::Content("the answer holds no authority".into()))?;
+        trusted.first().cloned().ok_or_else(|| CertificateError::Content("the response contains no authority".into()))?;
     let file = applicant.file(&leaf);
     let held = applicant.receive(leaf, ca)?;
     if held.facts.cluster != token.cluster || held.facts.number != identity.number() {
@@ -253,12 +253,12 @@ fn check_folder(config: &Config, token: &JoinToken) -> Result<bool, JoinError> {
                 .into(),
         ),
         Some((cluster, _)) => refuse(format!(
-            "it holds a node of another cluster ({cluster})\nchoose another folder with --data, or empty this one if nobody needs it"
+            "it holds a node of another cluster ({cluster})\nchoose another folder with --data, or empty this one if it is not needed"
         )),
         None if waiting::is_marked(folder) => Ok(true),
         None if folder.join("identity.json").exists() => refuse(
             "it holds an installation of its own, whose secrets the cluster would not take over\n\
-             choose another folder with --data, or empty this one if nobody needs it"
+             choose another folder with --data, or empty this one if it is not needed"
                 .into(),
         ),
         None => refuse("it is not empty: a node that joins begins with an empty data folder".into()),
@@ -275,7 +275,7 @@ fn place(config: &Config) -> Result<Place, JoinError> {
             let mut address = node::wanted_address(config);
             if address.ip().is_unspecified() {
                 return Err(wrong(
-                    "the node listens on every address for others: say under which one they reach it with \
+                    "the node port listens on all addresses: set the one that other nodes use with \
                      cluster.advertise = \"host:port\"",
                 ));
             }
@@ -323,8 +323,8 @@ fn seal_key(config: &Config, from: SealKey, entropy: &dyn Entropy) -> Result<Sec
     let path = config.key_file();
     if from != SealKey::Wanted && !path.exists() {
         return Err(JoinError::Place(format!(
-            "{}: the key file of this node, which asked with it before, is missing\n\
-             put it back, or empty the data folder, and join anew",
+            "{}: the key file used in this node's earlier join request is missing\n\
+             put it back, or empty the data folder, and join again",
             path.display()
         )));
     }
@@ -339,11 +339,11 @@ fn certificates(
 ) -> Result<(CertificateDer<'static>, Vec<CertificateDer<'static>>), JoinError> {
     let der = |text: &str| {
         let bytes = STANDARD.decode(text);
-        bytes.map(CertificateDer::from).map_err(|_| CertificateError::Content("the answer holds no certificate".into()))
+        bytes.map(CertificateDer::from).map_err(|_| CertificateError::Content("the response contains no certificate".into()))
     };
     let (leaf, ca) = (der(&welcome.certificate)?, der(&welcome.authority)?);
     if authority::fingerprint(&ca) != token.authority {
-        return Err(CertificateError::Content("the answer names another authority than the token".into()).into());
+        return Err(CertificateError::Content("the authority in the response does not match the token".into()).into());
     }
     let mut trusted = vec![ca];
     for text in &welcome.trusted {
@@ -439,10 +439,10 @@ fn explain(error: &io::Error) -> String {
     use rustls::CertificateError as Bad;
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match tls {
-        _ if tls::is_of_another(error) => "whoever answers there is not of the cluster that made the join token".into(),
+        _ if tls::is_of_another(error) => "the server there is not in the cluster that made the join token".into(),
         Some(rustls::Error::InvalidCertificate(
             Bad::Expired | Bad::ExpiredContext { .. } | Bad::NotValidYet | Bad::NotValidYetContext { .. },
-        )) => "its certificate is not good by this machine's clock: compare the clocks of the machines".into(),
+        )) => "its certificate is not valid by this machine's clock: compare the clocks of the machines".into(),
         Some(rustls::Error::InvalidMessage(_)) => "no node port answers there (is it the port of the API?)".into(),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
             "it ended the connection; if it was restored from a backup since, make a new join token".into()

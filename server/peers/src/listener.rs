@@ -256,11 +256,11 @@ impl Knock {
 }
 
 fn full() -> io::Error {
-    io::Error::new(io::ErrorKind::QuotaExceeded, "too many nodes want something of this one at once")
+    io::Error::new(io::ErrorKind::QuotaExceeded, "too many concurrent connections to the node port")
 }
 
 fn stranger() -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, "no certificate of a member of this cluster was shown")
+    io::Error::new(io::ErrorKind::PermissionDenied, "no certificate of a member of this cluster was presented")
 }
 
 /// Completes a handshake whose `ClientHello` named `lane`. Also returns the peer's Raft ID, if it presented a
@@ -274,7 +274,7 @@ async fn shake<S: AsyncRead + AsyncWrite + Unpin>(
     let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(|_| io::ErrorKind::TimedOut)??;
     let connection = stream.get_ref().1;
     if connection.alpn_protocol() != Some(lane.name()) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "no lane was agreed on"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "no ALPN protocol was negotiated"));
     }
     let peer = match connection.peer_certificates() {
         None => None,
@@ -361,9 +361,9 @@ async fn lead_in(
     if let Some(discovery) = cluster.discovery().filter(|_| discovers) {
         return discovery.answer(handshake, cluster.number(), membership(cluster, barrier, store)?).await;
     }
-    let trust = cluster.trust().ok_or_else(|| io::Error::other("this node is not one of several"))?;
+    let trust = cluster.trust().ok_or_else(|| io::Error::other("this node is not a cluster member"))?;
     let wanted = handshake.client_hello().alpn().and_then(|mut names| names.find_map(Lane::of));
-    let lane = wanted.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no lane was asked for"))?;
+    let lane = wanted.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no known ALPN protocol was offered"))?;
     if lane == Lane::Raft {
         let (mut stream, peer) = shake(handshake, &trust, lane).await?;
         let peer = peer.ok_or_else(stranger)?;

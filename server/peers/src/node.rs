@@ -388,7 +388,7 @@ impl Cluster {
         let bound = self.bound.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(self.wanted);
         if bound.ip().is_unspecified() {
             return Err(StateError::invalid(
-                "the node listens on every address for others: say under which one they reach it with \
+                "the node port listens on all addresses: set the one that other nodes use with \
                  cluster.advertise = \"host:port\"",
             ));
         }
@@ -455,7 +455,7 @@ impl Cluster {
         let workers = self.workers.read().unwrap_or_else(PoisonError::into_inner);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let worker = turn.checked_rem(workers.len()).and_then(|turn| workers.get(turn));
-        let busy = || io::Error::new(io::ErrorKind::WouldBlock, "no worker has time for a connection");
+        let busy = || io::Error::new(io::ErrorKind::WouldBlock, "no worker can accept the connection");
         worker.ok_or_else(busy)?.try_send(knock).map_err(|_| busy())
     }
 
@@ -485,7 +485,7 @@ impl Cluster {
             address,
             "the node at this address is not of this cluster any more: the cluster was recovered without this node, or \
              something else answers there, or the node authority was exchanged while this node was away; in the last case \
-             unseal it, else stop this node, empty its data folder, and let it join anew"
+             unseal it, else stop this node, empty its data folder, and join it again"
         );
     }
 
@@ -501,7 +501,7 @@ impl Cluster {
         let mut newest = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         let before = newest.get(&number).copied();
         if before.is_some_and(|before| incarnation < before) {
-            let text = format!("node {number:016x} shows the certificate of an earlier start: a copy of it runs");
+            let text = format!("node {number:016x} presented the certificate of an earlier start: a copy of it is running");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
         if before.is_some() || newest.len() < SHOWN_MAX {

@@ -103,7 +103,7 @@ impl Pending {
         };
         let wrong = |why: &dyn std::fmt::Display| {
             JoinError::from(ClusterError::Content(format!(
-                "{}: {why}\nempty the data folder, and join anew",
+                "{}: {why}\nempty the data folder, and join again",
                 path.display()
             )))
         };

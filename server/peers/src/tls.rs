@@ -132,7 +132,7 @@ impl Trust {
             Lane::Api => &self.clients[1],
             Lane::Renew => &self.clients[2],
             Lane::Unseal => &self.clients[3],
-            Lane::Join => return Err(io::Error::other("who joins has no certificate to show")),
+            Lane::Join => return Err(io::Error::other("a joining node has no client certificate")),
         };
         let name = ServerName::try_from(names::of_node(self.cluster, number)).map_err(io::Error::other)?;
         Ok((Arc::clone(config), name))

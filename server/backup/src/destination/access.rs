@@ -20,7 +20,7 @@ pub(super) fn read(settings: &Backup) -> io::Result<Access> {
     let region = settings.s3_region.clone().or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
     if endpoint.is_none() && region.is_none() {
         return Err(io::Error::other(
-            "no store is named: set backup.s3_region or AWS_REGION for Amazon S3, \
+            "no S3 store is configured: set backup.s3_region or AWS_REGION for Amazon S3, \
              backup.s3_endpoint or AWS_ENDPOINT_URL for another store",
         ));
     }

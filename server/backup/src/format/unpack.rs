@@ -108,7 +108,7 @@ fn from_hex(text: &str) -> Result<[u8; 32], BackupError> {
 /// Reports schema violations as a damaged backup.
 fn refused(error: StoreError) -> BackupError {
     match error {
-        StoreError::Corrupt { .. } | StoreError::Unexpected { .. } => damaged("it has a row that no server writes"),
+        StoreError::Corrupt { .. } | StoreError::Unexpected { .. } => damaged("it has a row that violates the schema"),
         other => other.into(),
     }
 }

@@ -35,8 +35,8 @@ pub(super) async fn restore(context: &Context<'_>) -> Result<Answer, Refusal> {
     let admit = move |app: &App, manifest: &Manifest| {
         if given.is_empty() && app.barrier.keyring()?.domain() != manifest.domain {
             return Err(Refusal::malformed(format!(
-                "the backup is of another cluster; nothing was changed\n\
-                 to take secrets from it nevertheless, give {} of that cluster with -key-file",
+                "the backup is from another cluster; nothing was changed\n\
+                 to restore secrets from it anyway, give {} of that cluster with -key-file",
                 manifest.opened_by()
             )));
         }

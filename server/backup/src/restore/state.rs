@@ -137,14 +137,14 @@ pub fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
         ));
     }
     if !node.leadership().borrow().leads {
-        return Err(Refusal::Unavailable("this node does not lead yet; nothing was changed".into()));
+        return Err(Refusal::Unavailable("this node is not the leader yet; nothing was changed".into()));
     }
     Ok(())
 }
 
 fn needs_force(manifest: &Manifest) -> Refusal {
     Refusal::malformed(format!(
-        "the backup is of another cluster; nothing was changed\n\
+        "the backup is from another cluster; nothing was changed\n\
          to replace this node's data and seal by it, restore with -force (snapshot-force); the node then needs {} of that backup",
         manifest.opened_by()
     ))

@@ -26,7 +26,7 @@ impl TryFrom<String> for Location {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let Some(rest) = text.strip_prefix("s3://") else {
             let folder = path::absolute(&text).ok().filter(|_| !text.contains("://"));
-            return folder.map(Self::Folder).ok_or("backups are kept in a folder, or at s3://bucket/prefix");
+            return folder.map(Self::Folder).ok_or("the destination must be a directory or s3://bucket/prefix");
         };
         let mut segments = rest.trim_end_matches('/').split('/');
         let bucket = segments.next().unwrap_or_default();

@@ -36,7 +36,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("limits.header_timeout_s", "a number of seconds, like 60"),
     ("limits.idle_timeout_s", "a number of seconds, like 300"),
     ("limits.body_timeout_s", "a number of seconds, like 60"),
-    ("limits.body_strings_max", "a number of texts, like 65536"),
+    ("limits.body_strings_max", "a number of strings, like 65536"),
     ("limits.source_rate_per_s", "a number of requests per second, like 2000; 0 is no limit"),
     ("limits.source_burst", "a number of requests, like 1000"),
     ("enforcement.strict", YES_OR_NO),
@@ -160,9 +160,9 @@ pub(super) fn not_toml(text: &str, error: &toml::de::Error) -> String {
         _ if written.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']) => {
             "\nquotes must be straight: \" or '"
         }
-        _ if written.contains('\u{a0}') => "\na space in it is no ordinary one (U+00A0): type it again",
+        _ if written.contains('\u{a0}') => "\nthe line contains a non-breaking space (U+00A0): retype it",
         _ if written.split_once('=').is_some_and(|(_, value)| !value.trim().starts_with(['"', '\'', '['])) => {
-            "\ntext stands in quotes, like data = \"/var/lib/keyward\""
+            "\nstrings must be quoted, like data = \"/var/lib/keyward\""
         }
         _ => "",
     };
@@ -242,7 +242,7 @@ mod tests {
             ("[listen]\nnames = [\"a\", 1]", "line 2: `listen.names` must be a list"),
             ("[data]\nx = 1", "line 2: there is no setting `data.x`"),
             ("\ndata = /var/lib", "line 2 is not TOML"),
-            ("data = /var/lib", "text stands in quotes"),
+            ("data = /var/lib", "strings must be quoted"),
             ("data = \u{201c}x\u{201d}", "quotes must be straight"),
             ("listener \"tcp\" {\n}", "another server"),
             ("data = \"a\"\ndata = \"b\"", "line 2 is not TOML: duplicate key"),

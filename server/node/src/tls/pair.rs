@@ -83,10 +83,10 @@ impl Pair {
     pub(super) fn out_of_time(&self, now_s: i64) -> Option<String> {
         let Validity { not_before, not_after } = self.validity.as_ref()?;
         if now_s > not_after.timestamp() {
-            Some(format!("the certificate ended at {not_after}: clients refuse it"))
+            Some(format!("the certificate expired at {not_after}: clients reject it"))
         } else if now_s < not_before.timestamp() {
             Some(format!(
-                "the certificate begins at {not_before}: clients refuse it until then, or this clock is wrong"
+                "the certificate is not valid before {not_before}: clients reject it until then, or this clock is wrong"
             ))
         } else {
             None
@@ -126,11 +126,11 @@ fn pem(path: &Path) -> Result<String, TlsError> {
 /// Describes a PEM file that lacks the `wanted` item.
 fn holds_no(wanted: &str, text: &str) -> String {
     let hint = if text.contains("BEGIN ENCRYPTED PRIVATE KEY") {
-        ", but one that a passphrase protects: take that away with `openssl pkey`"
+        ", but one that a passphrase protects: remove it with `openssl pkey`"
     } else if text.contains("PRIVATE KEY-----") {
-        ", but a private key: are the two files exchanged?"
+        ", but a private key: are the two files swapped?"
     } else if text.contains("BEGIN CERTIFICATE-----") {
-        ", but a certificate: are the two files exchanged?"
+        ", but a certificate: are the two files swapped?"
     } else if text.trim().is_empty() {
         ": it is empty"
     } else {
@@ -208,7 +208,7 @@ mod tests {
         let pair = read(certificate.as_bytes(), key.as_bytes()).unwrap();
         assert_eq!(pair.names, ["keyward.example", "::1", "10.0.0.1"]);
         assert_eq!(pair.out_of_time(NOW_S + 1), None);
-        assert!(pair.out_of_time(NOW_S - 1).unwrap().contains("begins at"));
-        assert!(pair.out_of_time(NOW_S + DAY_S + 1).unwrap().contains("ended at"));
+        assert!(pair.out_of_time(NOW_S - 1).unwrap().contains("not valid before"));
+        assert!(pair.out_of_time(NOW_S + DAY_S + 1).unwrap().contains("expired at"));
     }
 }
