@@ -1,11 +1,11 @@
-//! How people name a destination.
+//! Parsing and display of backup destinations.
 
 use std::fmt;
 use std::path::{self, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// A folder, or `s3://bucket/prefix`. Its text ends with a slash, so that a file name can follow.
+/// A directory or `s3://bucket/prefix`. Displayed with a trailing slash, so that a file name can be appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Location {
@@ -26,7 +26,7 @@ impl TryFrom<String> for Location {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let Some(rest) = text.strip_prefix("s3://") else {
             let folder = path::absolute(&text).ok().filter(|_| !text.contains("://"));
-            return folder.map(Self::Folder).ok_or("backups are kept in a folder, or at s3://bucket/prefix");
+            return folder.map(Self::Folder).ok_or("the destination must be a directory or s3://bucket/prefix");
         };
         let mut segments = rest.trim_end_matches('/').split('/');
         let bucket = segments.next().unwrap_or_default();
