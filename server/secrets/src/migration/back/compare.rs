@@ -1,0 +1,145 @@
+//! Compares one local secret with the external store, to find the operations that bring the store up to date.
+
+use keyward_core::error::Refusal;
+use keyward_kv::{SecretRecord, Status, Version};
+use keyward_model::Timestamp;
+use keyward_providers::kv::{Metadata, Version as RemoteVersion};
+use serde_json::json;
+
+use crate::migration::source::Source;
+use crate::store::{Removed, SecretStore};
+
+/// The result of comparing one secret.
+pub(super) enum Comparison {
+    /// These operations, applied in order, make the external store match the local secret.
+    Operations(Vec<StoreOperation>),
+    /// The secret cannot be copied back, for the given reason.
+    Conflict(&'static str),
+}
+
+/// One change to a secret in the external store.
+pub(super) enum StoreOperation {
+    /// Removes the secret, because it was removed locally.
+    Remove,
+    /// Writes the local version with this number.
+    Write(u64),
+    /// Writes an empty version in place of one whose value no longer exists, so that later versions keep their numbers.
+    WritePlaceholder(u64),
+    /// Soft-deletes these versions.
+    Delete(Vec<u64>),
+    /// Destroys these versions.
+    Destroy(Vec<u64>),
+    /// Updates the secret's settings and custom metadata, given as JSON.
+    UpdateSettings(String),
+}
+
+/// Compares a local secret with its copy in the external store.
+///
+/// # Errors
+/// The external store or the local secret cannot be read.
+pub(super) async fn compare_secret(
+    source: &Source<'_>,
+    path: &str,
+    removed: Option<&Removed>,
+    rules_read_attributes: bool,
+) -> Result<Comparison, Refusal> {
+    let (mut operations, mut remote) = (Vec::new(), source.metadata(path).await?);
+    if let (Some(found), Some(removed)) = (&remote, removed) {
+        if found.created != removed.created || found.current > removed.newest {
+            return Ok(Comparison::Conflict("was removed locally and has changed in the store"));
+        }
+        operations.push(StoreOperation::Remove);
+        remote = None;
+    }
+    let Some(local) = source.local_record(path)? else { return Ok(Comparison::Operations(operations)) };
+    if let Some(reason) = SecretStore::export_conflict(&local.attributes, rules_read_attributes) {
+        return Ok(Comparison::Conflict(reason));
+    }
+    if local.current_number() != local.newest {
+        return Ok(Comparison::Conflict(
+            "has a `current` that is not its newest version, which the store cannot represent",
+        ));
+    }
+    if remote.as_ref().is_some_and(|remote| remote.current > local.newest) {
+        return Ok(Comparison::Conflict("has versions in the store that do not exist locally"));
+    }
+    let now = source.worker.app.barrier.judged_at();
+    let (mut delete, mut destroy) = (Vec::new(), Vec::new());
+    for remote_version in remote.iter().flat_map(|remote| &remote.versions) {
+        let Some(local_version) = local.version(remote_version.number) else { continue };
+        if local_version.created != remote_version.created
+            && !is_same_value(source, path, local_version, remote_version).await?
+        {
+            return Ok(Comparison::Conflict(
+                "has a version in the store that differs from the local version with the same number",
+            ));
+        }
+        let remote_deleted = remote_version.destroyed || remote_version.deletion.is_some_and(|at| at <= now);
+        match local_version.status {
+            Status::Destroyed if !remote_deleted => destroy.push(remote_version.number),
+            Status::Destroyed => {}
+            _ if is_unreadable(local_version, now) && !remote_deleted => delete.push(remote_version.number),
+            _ if !is_unreadable(local_version, now) && remote_deleted => {
+                return Ok(Comparison::Conflict("was deleted in the store, but not locally"));
+            }
+            _ => {}
+        }
+    }
+    for number in remote.as_ref().map_or(0, |remote| remote.current) + 1..=local.newest {
+        match local.version(number).filter(|version| version.status != Status::Destroyed) {
+            None => {
+                operations.push(StoreOperation::WritePlaceholder(number));
+                destroy.push(number);
+            }
+            Some(version) => {
+                operations.push(StoreOperation::Write(number));
+                delete.extend(is_unreadable(version, now).then_some(number));
+            }
+        }
+    }
+    operations.extend((!delete.is_empty()).then_some(StoreOperation::Delete(delete)));
+    operations.extend((!destroy.is_empty()).then_some(StoreOperation::Destroy(destroy)));
+    operations.extend(settings_update(&local, remote.as_ref()).map(StoreOperation::UpdateSettings));
+    Ok(Comparison::Operations(operations))
+}
+
+/// Whether a version is deleted or disabled. The external store represents both as deleted.
+fn is_unreadable(version: &Version, now: Timestamp) -> bool {
+    version.is_deleted(now) || version.status_at(now) == Status::Disabled
+}
+
+async fn is_same_value(
+    source: &Source<'_>,
+    path: &str,
+    local_version: &Version,
+    remote_version: &RemoteVersion,
+) -> Result<bool, Refusal> {
+    if local_version.status == Status::Destroyed {
+        return Ok(remote_version.destroyed);
+    }
+    let Some(remote) = source.read(path, remote_version.number).await? else { return Ok(false) };
+    SecretStore::has_value(source.worker, source.operator, path, local_version.number, remote.expose())
+}
+
+/// Returns the settings to send to the external store as JSON, or `None` if no update is needed.
+fn settings_update(local: &SecretRecord, remote: Option<&Metadata>) -> Option<String> {
+    let is_unchanged = |remote: &Metadata| {
+        (remote.max_versions, remote.cas_required, remote.delete_version_after)
+            == (local.max_versions, local.cas_required, local.delete_version_after)
+            && remote.custom == local.custom_metadata
+    };
+    let is_default = local.max_versions == 0
+        && !local.cas_required
+        && local.delete_version_after == 0
+        && local.custom_metadata.is_empty();
+    if remote.map_or(is_default && local.newest > 0, is_unchanged) {
+        return None;
+    }
+    let settings = json!({
+        "max_versions": local.max_versions,
+        "cas_required": local.cas_required,
+        "delete_version_after": format!("{}s", local.delete_version_after),
+        "custom_metadata": local.custom_metadata,
+    });
+    Some(settings.to_string())
+}

@@ -1,0 +1,48 @@
+//! Writes one secret's changes to the external store.
+
+use std::cell::RefCell;
+
+use keyward_core::audit::record::Facts;
+use keyward_core::authorization::secret::Change;
+use keyward_core::error::Refusal;
+use keyward_kv::Verb;
+use keyward_model::SecretBytes;
+
+use super::compare::StoreOperation;
+use crate::migration::source::Source;
+use crate::store::SecretStore;
+
+/// Applies `operations` to the external store, then marks the local secret as exported.
+///
+/// # Errors
+/// The external store rejects a change, or the local secret cannot be read or updated.
+pub(super) async fn copy_secret(
+    source: &Source<'_>,
+    facts: &RefCell<Facts>,
+    path: &str,
+    operations: Vec<StoreOperation>,
+) -> Result<(), Refusal> {
+    let (worker, operator, record) = (source.worker, source.operator, source.local_record(path)?);
+    let signed = |numbers: Vec<u64>| numbers.into_iter().filter_map(|number| i64::try_from(number).ok()).collect();
+    let append = |number: u64, data| Change::write(data, i64::try_from(number - 1).ok());
+    for operation in operations {
+        let is_removal = matches!(operation, StoreOperation::Remove);
+        let change = match operation {
+            StoreOperation::Remove => Change::Remove,
+            StoreOperation::Write(_) if record.is_none() => continue,
+            StoreOperation::Write(number) => append(number, SecretStore::export(worker, operator, path, number)?),
+            StoreOperation::WritePlaceholder(number) => append(number, SecretBytes::new(b"{}".to_vec())),
+            StoreOperation::Delete(versions) => Change::DeleteVersions(signed(versions)),
+            StoreOperation::Destroy(versions) => Change::Destroy(signed(versions)),
+            StoreOperation::UpdateSettings(settings) => Change::ForwardMetadata(settings, Verb::Write),
+        };
+        source.change(path, change).await?;
+        if is_removal {
+            worker.write(facts, |draft| SecretStore::forget_removal(draft, operator, path)).await?;
+        }
+    }
+    if let Some(exported) = &record {
+        worker.write(facts, |draft| SecretStore::mark_exported(draft, operator, path, exported)).await?;
+    }
+    Ok(())
+}
