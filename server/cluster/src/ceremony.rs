@@ -1,5 +1,5 @@
-//! Ceremonies: what people gave so far of what opens the seal, to unseal or to get a new root token. Only in memory, and wiped
-//! with the ceremony.
+//! State of the unseal and root generation ceremonies. The shares submitted so far are held only in memory and wiped
+//! when the ceremony ends.
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -14,12 +14,12 @@ use keyward_model::{Entropy, Id, Secret, SecretBytes, Timestamp};
 use keyward_state::seal::SealName;
 use subtle::ConstantTimeEq as _;
 
-/// How many passphrases one source may try in a minute.
+/// Maximum passphrase attempts per source address per minute.
 const TRIES_PER_MINUTE: NonZeroU32 = NonZeroU32::MIN.saturating_add(9);
-/// Seconds after which a root generation that nobody finished is forgotten, with the shares given to it.
+/// Seconds after which an unfinished root generation and its shares are discarded.
 const GENERATION_S: i64 = 3600;
 
-/// The unseal ceremony under way.
+/// The unseal ceremony in progress.
 #[derive(Debug, Default)]
 pub struct Unsealing(Mutex<Unseal>);
 
@@ -47,8 +47,9 @@ impl Unsealing {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Unseal::default();
     }
 
-    /// Adds a share. With the last one, all are handed out and the ceremony is over. The same share twice counts once.
-    /// A share of another seal begins a new ceremony.
+    /// Adds a share. Once the threshold is reached, returns all shares and ends the ceremony.
+    ///
+    /// A duplicate share counts once. A share for a different seal starts a new ceremony.
     pub fn add(
         &self,
         seal: SealName,
@@ -78,12 +79,12 @@ pub fn holds(shares: &[SecretBytes], share: &SecretBytes) -> bool {
     shares.iter().any(|known| known.expose().ct_eq(share.expose()).into())
 }
 
-/// The generation of a root token under way, if there is one. Whoever began it has the one-time password without which the new
-/// token cannot be read.
+/// The root token generation in progress, if any. The new token can only be decoded with the initiator's one-time
+/// password.
 #[derive(Debug)]
 pub struct Generating {
     current: Mutex<Option<Generation>>,
-    /// One proof at a time: to try a passphrase costs memory and time.
+    /// Allows one verification at a time, because checking a passphrase costs memory and time.
     pub proving: tokio::sync::Mutex<()>,
     tries: DefaultKeyedRateLimiter<IpAddr>,
 }
@@ -108,7 +109,7 @@ impl Default for Generating {
 }
 
 impl Generating {
-    /// Lets `source` try one more passphrase.
+    /// Counts one passphrase attempt against the rate limit of `source`.
     ///
     /// # Errors
     /// [`Refusal::TooMany`].
@@ -126,20 +127,20 @@ impl Generating {
         current
     }
 
-    /// Nonce of the generation under way, and how many shares were given to it.
+    /// Returns the nonce of the generation in progress and the number of shares submitted.
     pub fn progress(&self, now: Timestamp) -> Option<(String, usize)> {
         self.current(now).as_ref().map(|generation| (generation.nonce.clone(), generation.shares.len()))
     }
 
-    /// The seal that authorises the generation under way.
+    /// The seal that authorises the generation in progress.
     pub fn seal(&self, now: Timestamp) -> Option<SealName> {
         self.current(now).as_ref().map(|generation| generation.seal)
     }
 
-    /// Begins a generation that `seal` authorises, and whose token is given out under `otp`.
+    /// Starts a generation authorised by `seal`. The token will be encoded with `otp`.
     ///
     /// # Errors
-    /// One is under way.
+    /// A generation is already in progress.
     pub fn begin(
         &self,
         seal: SealName,
@@ -156,16 +157,16 @@ impl Generating {
         Ok(())
     }
 
-    /// Ends the generation under way, if there is one, and wipes its shares.
+    /// Cancels the generation in progress, if any, and wipes its shares.
     pub fn cancel(&self) {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// Adds a share to the generation of this nonce. With the last one all are handed out, and the generation waits for others
-    /// should these prove nothing.
+    /// Adds a share to the generation with this nonce. Once the threshold is reached, returns all shares. The
+    /// generation stays open for new shares in case these are invalid.
     ///
     /// # Errors
-    /// No such generation is under way, or it has this share.
+    /// No such generation is in progress, or the share is a duplicate.
     pub fn add(
         &self,
         nonce: &str,
@@ -188,10 +189,10 @@ impl Generating {
         Ok(is_last.then(|| std::mem::take(&mut generation.shares)))
     }
 
-    /// Ends the generation of this nonce, whose shares proved what they should, and gives its one-time password.
+    /// Ends the generation with this nonce after its shares were verified, and returns its one-time password.
     ///
     /// # Errors
-    /// It was ended meanwhile.
+    /// The generation has already ended.
     pub fn finish(&self, nonce: &str, now: Timestamp) -> Result<Secret<String>, Refusal> {
         let finished = self.current(now).take_if(|generation| generation.nonce == nonce);
         finished.map(|generation| generation.otp).ok_or_else(none_under_way)
@@ -233,9 +234,9 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_takes_its_shares_once_each_and_goes_on_when_they_prove_nothing() {
+    fn generation_rejects_duplicate_shares_and_survives_invalid_ones() {
         let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
-        assert!(generating.add("", share(1), 2, now).is_err(), "none is under way");
+        assert!(generating.add("", share(1), 2, now).is_err(), "no generation is in progress");
         generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
         assert!(generating.begin(SealName::Shamir, Secret::new("mine".into()), now, &entropy).is_err());
         let nonce = generating.progress(now).unwrap().0;
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_that_nobody_finishes_is_forgotten() {
+    fn unfinished_generation_expires() {
         let (generating, entropy, now) = (Generating::default(), SeededEntropy::new(1), Timestamp(0));
         generating.begin(SealName::Shamir, Secret::new("otp".into()), now, &entropy).unwrap();
         assert!(generating.progress(now.plus_seconds(GENERATION_S - 1)).is_some());
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn one_source_does_not_use_up_the_tries_of_another() {
+    fn passphrase_rate_limit_is_per_source() {
         let generating = Generating::default();
         let (a, b) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2]));
         assert_eq!((0..20).filter(|_| generating.pass(a).is_ok()).count(), 10);

@@ -1,4 +1,4 @@
-//! The members of the cluster: `sys/cluster/…`, and `sys/step-down`.
+//! Cluster membership endpoints: `sys/cluster/…` and `sys/step-down`.
 
 mod formats;
 
@@ -29,13 +29,13 @@ use crate::members::keeps_up;
 use crate::rotation::Phase;
 use crate::{invitation, renewal, rotation};
 
-/// Whoever was not heard for so long does not count for a majority.
+/// A member with no contact for this long does not count towards the quorum.
 const SILENT_MS: u64 = 2000;
-/// What a leader says that nobody takes over from.
-const NO_SUCCESSOR: &str = "no other node took the lead: each of them is sealed, has no space, is far behind, or does not \
-    answer; `keyward operator members` shows which";
+/// Error message for a leadership transfer that no node accepted.
+const NO_SUCCESSOR: &str = "no other node took over as leader: each is sealed, out of disk space, far behind, or does not \
+    respond; `keyward operator members` shows which";
 
-/// The family.
+/// The cluster membership endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.cluster.join-token",
@@ -79,7 +79,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         act: Act::Later(|context, node| Box::pin(async move { promote(context, number(context, node)?).await })),
         ..MEMBER
     },
-    // Sealed, nothing is left to protect; else the handler demands an operator.
+    // A sealed node has nothing to protect. Otherwise the handler requires an operator.
     Endpoint {
         name: "sys.step-down",
         at: "step-down",
@@ -92,7 +92,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
 
 const MEMBER: Endpoint = Endpoint { told: Told::config("cluster member"), ..Endpoint::WRITE };
 
-/// A member by its id, by the number that Raft knows it by, or by its name if no other one has it.
+/// Resolves a node id, a Raft id or a unique node name to the member's Raft id.
 fn number(context: &Context<'_>, text: &str) -> Result<u64, Refusal> {
     if let Some(number) = id_or_number(text) {
         return Ok(number);
@@ -102,7 +102,7 @@ fn number(context: &Context<'_>, text: &str) -> Result<u64, Refusal> {
     match (named.next(), named.next()) {
         (Some(number), None) => Ok(number),
         (Some(_), Some(_)) => Err(Refusal::malformed(
-            "several members have this name: say the id, as `keyward operator members` shows it",
+            "several members have this name: use the id, as `keyward operator members` shows it",
         )),
         (None, _) => {
             Err(Refusal::malformed("a member is named by its id or its name, as `keyward operator members` shows them"))
@@ -125,7 +125,7 @@ async fn join_token(context: &Context<'_>) -> Result<Answer, Refusal> {
         return Err(Refusal::malformed("`name` must be 1 to 64 of letters, digits, `.`, `-` and `_`"));
     }
     let worker = context.worker;
-    // A node that was alone has a row from here on, and may be the one that is to be replaced.
+    // This creates the row of a standalone node, which may itself be the node to replace.
     renewal::found(worker).await?;
     let replaces = match context.params.string("replace")?.filter(|node| !node.is_empty()) {
         None => None,
@@ -145,15 +145,15 @@ async fn join_token(context: &Context<'_>) -> Result<Answer, Refusal> {
     }));
     if addresses.iter().all(|address| is_loopback(address)) {
         answer.warn(format!(
-            "the token leads to {}, which only nodes on this machine reach; for one on another machine let this node listen \
-             where others reach it (`--listen HOST:8200`, or cluster.advertise), and make a new token",
+            "the token points to {}, which only nodes on this machine can reach; for a node on another machine, listen \
+             on a reachable address (`--listen HOST:8200`, or cluster.advertise) and create a new token",
             addresses.join(", ")
         ));
     }
     Ok(answer)
 }
 
-/// The member whose place a new node shall take.
+/// Resolves the member that a new node will replace.
 fn to_replace(context: &Context<'_>, node: &str) -> Result<u64, Refusal> {
     let old = number(context, node)?;
     let rows = rows::nodes(context.reader())?;
@@ -162,18 +162,18 @@ fn to_replace(context: &Context<'_>, node: &str) -> Result<u64, Refusal> {
     };
     if row.replaces.is_some() {
         return Err(Refusal::malformed(format!(
-            "`{}` takes the place of another member and does not have it yet: wait until it does, or remove it and make a \
+            "`{}` is still replacing another member: wait until it has finished, or remove it and create a \
              token that replaces that other one",
             row.name
         )));
     }
     if let Some((_, successor)) = rows.iter().find(|(_, row)| row.replaces == Some(old)) {
-        return Err(Refusal::malformed(format!("`{}` takes the place of this member already", successor.name)));
+        return Err(Refusal::malformed(format!("`{}` is already replacing this member", successor.name)));
     }
     Ok(old)
 }
 
-/// Begins to exchange the node authority; a job on the leader does the rest.
+/// Starts a rotation of the node CA. A job on the leader completes it.
 async fn rotate_authority(context: &Context<'_>) -> Result<Answer, Refusal> {
     let (keys, barrier) = (context.keys()?, &context.worker.app.barrier);
     let installation = seal::installation(context.reader())?.ok_or(Refusal::Sealed)?;
@@ -185,7 +185,7 @@ async fn rotate_authority(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(Answer::no_content())
 }
 
-/// The members, as the leader sees them, or while nobody leads as this node does.
+/// Lists the members as seen by the leader, or by this node if there is no leader.
 async fn members(context: &Context<'_>) -> Result<Answer, Refusal> {
     let node = context.worker.app.barrier.node();
     let said = node.candidacies().await;
@@ -205,8 +205,8 @@ fn hex_number(number: u64) -> String {
     format!("{number:016x}")
 }
 
-/// How many of the voters may be lost, whichever they are, before nothing can be written: a majority has to answer, and one of
-/// it to lead.
+/// Returns how many arbitrary voters can fail before writes stop. A quorum must remain reachable, and one of its
+/// members must be able to lead.
 fn can_be_lost(members: &[Member], said: &BTreeMap<u64, Candidacy>) -> usize {
     let voters = members.iter().filter(|member| member.role == Role::Voter);
     let answers: Vec<_> = voters.clone().filter_map(|voter| said.get(&voter.node)).collect();
@@ -214,7 +214,7 @@ fn can_be_lost(members: &[Member], said: &BTreeMap<u64, Candidacy>) -> usize {
     answers.len().saturating_sub(voters.count() / 2 + 1).min(leaders.saturating_sub(1))
 }
 
-/// All members: those that Raft has, and those that it is about to get; `said` is how ready they are to lead.
+/// Lists the current Raft members and those about to be added. `candidacies` gives each node's readiness to lead.
 fn list(worker: &Worker, said: &BTreeMap<u64, Candidacy>) -> Result<Vec<Value>, Refusal> {
     let app = &worker.app;
     let node = app.barrier.node();
@@ -271,7 +271,7 @@ fn describe(
         "leader": leader == Some(number),
         "node_address": row.map(|row| row.node_address.as_str()).or(member.map(|member| member.address.as_str())),
         "api_address": row.map(|row| row.api_address.clone()).or_else(|| is_self.then(|| worker.app.address())),
-        // Only the leader knows how far the others are.
+        // Only the leader tracks replication progress.
         "lag": committed.zip(matched).map(|(committed, matched)| committed.saturating_sub(matched)),
         "last_heard_ms": member.filter(|_| !is_self).and_then(|member| member.heard_ms),
         "joined": row.map(|row| row.joined.rfc3339()),
@@ -285,18 +285,18 @@ async fn remove(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> {
     let app = &context.worker.app;
     if number == app.cluster.number() {
         return Err(Refusal::malformed(
-            "this node leads: let another one lead first (`keyward operator step-down`), then remove it",
+            "this node is the leader: transfer leadership first (`keyward operator step-down`), then remove it",
         ));
     }
     let force = context.params.bool("force")?.unwrap_or(false);
     let remove = |draft: &mut Draft<'_>| {
         let Some(row) = rows::draft_node(draft, number)? else { return Ok(false) };
-        // Judged here, where removals have an order: Raft still counts whoever was removed a moment ago.
+        // Checked in the transaction, where removals are ordered: Raft still counts a member that was just removed.
         let rows: Vec<u64> = rows::draft_nodes(draft)?.into_iter().map(|(number, _)| number).collect();
         if !force && breaks_majority(number, app.cluster.number(), &rows, &app.barrier.node().members()) {
             return Err(Refusal::malformed(
-                "too few of the voters that would be left were heard of lately: the cluster would stop\n\
-                 bring another one back first, or remove this one with `force` if you know better",
+                "too few of the remaining voters are reachable: the cluster would stop\n\
+                 bring another one back first, or remove this one with `force`",
             ));
         }
         seal::remove_node(draft, row.node)?;
@@ -311,8 +311,8 @@ async fn remove(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> {
     Ok(answer)
 }
 
-/// Whether, of the voters that are left without `gone`, too few answer to be a majority. Whoever has no row of `rows` was
-/// removed before, and is not left either.
+/// Whether removing `removed` leaves too few reachable voters for a quorum. A voter missing from `rows` was removed
+/// earlier and does not count.
 fn breaks_majority(gone: u64, me: u64, rows: &[u64], members: &[Member]) -> bool {
     let voters: Vec<&Member> = members.iter().filter(|member| member.role == Role::Voter).collect();
     if !voters.iter().any(|member| member.node == gone) {
@@ -332,7 +332,7 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> 
     let force = context.params.bool("force")?.unwrap_or(false);
     if member.role == Role::Learner && !force && !keeps_up(member, committed) {
         return Err(Refusal::malformed(
-            "this node does not answer, or lacks much of the log: a vote of it would only be missing; wait until it has \
+            "this node is unreachable or far behind, so it could not vote; wait until it has \
              caught up (`keyward operator members`), or give force=true",
         ));
     }
@@ -345,11 +345,11 @@ async fn promote(context: &Context<'_>, number: u64) -> Result<Answer, Refusal> 
     Ok(Answer::no_content())
 }
 
-/// Lets another node lead. Alone there is nobody to step down for. Only an operator may ask; sealed, nothing is left to
-/// protect.
+/// Transfers leadership to another node. Does nothing on a standalone node. Requires an operator unless the node is
+/// sealed, when there is nothing to protect.
 ///
 /// # Errors
-/// Not an operator, or nobody can take over.
+/// The caller is not an operator, or no node can take over.
 async fn step_down(context: &Context<'_>) -> Result<Answer, Refusal> {
     let barrier = &context.worker.app.barrier;
     if !barrier.is_sealed() {
@@ -369,7 +369,7 @@ async fn step_down(context: &Context<'_>) -> Result<Answer, Refusal> {
 fn change(error: ChangeError) -> Refusal {
     match error {
         ChangeError::NotMember { .. } => Refusal::AbsentBecause("there is no such member".into()),
-        ChangeError::NotLeader { .. } => Refusal::Unavailable("this node does not lead (any more); try again".into()),
+        ChangeError::NotLeader { .. } => Refusal::Unavailable("this node is not the leader; try again".into()),
         ChangeError::Timeout | ChangeError::Stopped => Refusal::Unavailable(error.to_string().into()),
         ChangeError::LastVoter { .. } | ChangeError::Refused(_) => Refusal::malformed(error.to_string()),
     }
@@ -386,27 +386,27 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_would_stop_the_cluster_is_seen() {
+    fn detects_removal_that_breaks_quorum() {
         let (up, down) = (Some(10), Some(60_000));
         let three = [voter(1, None), voter(2, up), voter(3, down)];
         let rows = [1, 2, 3];
-        assert!(!breaks_majority(3, 1, &rows, &three), "the one that is gone may go");
-        assert!(breaks_majority(2, 1, &rows, &three), "one of two that are left answers");
-        assert!(!breaks_majority(9, 1, &rows, &three), "who does not vote is not missed");
+        assert!(!breaks_majority(3, 1, &rows, &three), "an unreachable voter can be removed");
+        assert!(breaks_majority(2, 1, &rows, &three), "one of two remaining voters is reachable");
+        assert!(!breaks_majority(9, 1, &rows, &three), "a non-voter does not affect the quorum");
         assert!(!breaks_majority(2, 1, &rows, &[voter(1, None), voter(2, down)]));
     }
 
     #[test]
-    fn whoever_was_removed_a_moment_ago_is_not_left() {
+    fn just_removed_member_does_not_count_towards_quorum() {
         let (up, down) = (Some(10), Some(60_000));
         let four = [voter(1, None), voter(2, up), voter(3, up), voter(4, down)];
-        assert!(!breaks_majority(2, 1, &[1, 2, 3, 4], &four), "two of three that are left answer");
+        assert!(!breaks_majority(2, 1, &[1, 2, 3, 4], &four), "two of three remaining voters are reachable");
         assert!(breaks_majority(3, 1, &[1, 3, 4], &four), "2 was removed, though Raft still has it");
-        assert!(!breaks_majority(4, 1, &[1, 3, 4], &four), "with the lost one gone, two of two answer");
+        assert!(!breaks_majority(4, 1, &[1, 3, 4], &four), "both remaining voters are reachable");
     }
 
     #[test]
-    fn what_can_be_lost_leaves_a_majority_and_one_that_leads() {
+    fn failure_tolerance_preserves_quorum_and_a_leader() {
         let (yes, full, no) = (Candidacy::Willing, Candidacy::Reluctant, Candidacy::Barred);
         let of = |said: &[(u64, Candidacy)], voters: u64| {
             let members: Vec<_> = (1..=voters).map(|node| voter(node, None)).collect();
@@ -415,11 +415,11 @@ mod tests {
         assert_eq!(of(&[(1, yes)], 1), 0);
         assert_eq!(of(&[(1, yes), (2, yes)], 2), 0);
         assert_eq!(of(&[(1, yes), (2, yes), (3, yes)], 3), 1);
-        assert_eq!(of(&[(1, yes), (2, yes)], 3), 0, "one does not answer");
+        assert_eq!(of(&[(1, yes), (2, yes)], 3), 0, "one is unreachable");
         assert_eq!(of(&[(1, yes), (2, no), (3, no)], 3), 0, "two are sealed");
         assert_eq!(of(&[(1, yes), (2, full), (3, yes)], 3), 1);
         assert_eq!(of(&[(1, yes), (2, yes), (3, yes), (4, yes), (5, yes)], 5), 2);
-        assert_eq!(of(&[(1, yes), (2, yes), (3, yes), (9, yes)], 3), 1, "who does not vote does not count");
+        assert_eq!(of(&[(1, yes), (2, yes), (3, yes), (9, yes)], 3), 1, "a non-voter does not count");
     }
 
     #[test]

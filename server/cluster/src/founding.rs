@@ -1,8 +1,8 @@
-//! An empty node with `cluster.peers`: it is initialised, or it joins the peer that was.
+//! Bootstrap of an empty node with `cluster.peers`: it is either initialised or joins the peer that was.
 //!
-//! A node may be initialised only if every other peer says that it is empty. It says of itself that it claims this right before
-//! it asks, so of two that claim at once at least one sees the other; the one with the greater address gives way. Nothing is
-//! concluded from silence.
+//! A node may be initialised only if every other peer reports that it is empty. It publishes its claim right before
+//! querying the peers, so of two concurrent claimants at least one sees the other, and the one with the greater address
+//! yields. An unreachable peer is never assumed to be empty.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,31 +20,31 @@ use keyward_peers::{join_client, pending, waiting};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Time between two looks at the peers, for the report of a node that waits.
+/// Interval at which a waiting node polls its peers for its status report.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How long a node that claims waits for others to give way, and how often it asks them.
+/// How long a claimant waits for others to yield, and how often it polls them.
 const CLAIM_MAX: Duration = Duration::from_secs(10);
 const CLAIM_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// What the peers' answers mean for a node that is not initialised, the gravest last.
+/// The meaning of the peers' responses for an uninitialised node, in increasing order of severity.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
-    /// All are empty.
+    /// All peers are empty.
     Free,
-    /// One claims, and will give way to this node.
+    /// A peer has a competing claim and will yield to this node.
     Contested,
-    /// It cannot be told now, and why.
+    /// The state cannot be determined now, for the given reason.
     Unknown(String),
-    /// Another node comes first, and what that means for this one.
+    /// Another node has precedence. The message explains what to do.
     Taken(String),
-    /// A peer is a member of a cluster, and whether that has a leader.
+    /// A peer is a member of a cluster. The flag is whether that cluster has a leader.
     Member(bool, String),
 }
 
-/// Gets this node the right to be initialised, or restored into. Does nothing on a node without `cluster.peers`.
+/// Acquires the right to initialise this node or restore into it. Does nothing on a node without `cluster.peers`.
 ///
 /// # Errors
-/// A peer is not empty, or does not say so.
+/// A peer is not empty, or does not confirm that it is.
 pub async fn claim(app: &App) -> Result<(), Refusal> {
     let Some(discovery) = app.cluster.discovery() else { return Ok(()) };
     let Ok(_turn) = discovery.turn.try_lock() else { return Err(under_way()) };
@@ -59,19 +59,20 @@ pub async fn claim(app: &App) -> Result<(), Refusal> {
             Verdict::Contested if began.elapsed() < CLAIM_MAX => tokio::time::sleep(CLAIM_AGAIN_AFTER).await,
             Verdict::Contested => return Err(under_way()),
             Verdict::Unknown(why) | Verdict::Taken(why) => {
-                let text = format!("nothing was changed: every node of cluster.peers must say that it is empty\n{why}");
+                let text = format!("nothing was changed: every node of cluster.peers must report that it is empty\n{why}");
                 return Err(Refusal::Unavailable(text.into()));
             }
             Verdict::Member(_, why) => return Err(initialised(&why)),
         }
     }
-    // For good: whether an initialisation that fails has written anything may show only later.
+    // Never reverted: it may only become clear later whether a failed initialisation wrote anything.
     discovery.set_stage(Stage::Founding);
     waiting::unmark(&app.config.data)
-        .map_err(|error| Refusal::Unavailable(format!("the data folder cannot be written: {error}").into()))
+        .map_err(|error| Refusal::Unavailable(format!("the data directory cannot be written: {error}").into()))
 }
 
-/// Says what an empty node waits for, and joins when a leader invites it. Ends when the node is no longer empty.
+/// Reports what an empty node is waiting for, and joins when a leader invites it. Returns once the node is no longer
+/// empty.
 pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
     let Some(discovery) = worker.app.cluster.discovery() else { return };
     let reporting = async {
@@ -82,9 +83,9 @@ pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
     };
     let joining = async {
         while let Err(why) = join(&worker.app, discovery, discovery.invitation().await).await {
-            tracing::error!(reason = %why, "this node was invited and could not join; it tries again");
+            tracing::error!(reason = %why, "this node was invited and could not join; retrying");
         }
-        tracing::info!("this node was let into the cluster of its peers, and starts again as a member");
+        tracing::info!("this node joined the cluster of its peers and is restarting as a member");
         discovery.note_joined();
     };
     tokio::select! {
@@ -102,7 +103,7 @@ async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Resu
     let token = only_to_peers(&token, &discovery.others().collect::<Vec<_>>())?;
     discovery.set_stage(Stage::Joining);
     let (own, (sender, outcome)) = (Arc::clone(app), oneshot::channel());
-    // Not a blocking task: a stop would wait for it, and a join may be cut off anywhere.
+    // Not a blocking task: shutdown would wait for it, and a join is safe to interrupt at any point.
     let thread = std::thread::Builder::new().name("join".into()).spawn(move || {
         let joined = join_client::join(&own.config, token.expose(), &**own.barrier.clock(), own.barrier.entropy());
         drop(sender.send(joined.map_err(|error| error.to_string())));
@@ -117,8 +118,8 @@ async fn join(app: &Arc<App>, discovery: &Discovery, token: SecretBytes) -> Resu
     joined
 }
 
-/// The token with the addresses of listed peers alone. WHY: any holder of the secret can bring one, and a node that joins tells
-/// its seal key to whom the token names.
+/// Removes all addresses except listed peers from the token. Any holder of the cluster secret can deliver a token, and
+/// a joining node sends its seal key to the addresses in it.
 fn only_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<String>, String> {
     let text = std::str::from_utf8(token.expose()).unwrap_or_default();
     let mut token = JoinToken::parse(text).map_err(|error| error.to_string())?;
@@ -129,7 +130,7 @@ fn only_to_peers(token: &SecretBytes, peers: &[&str]) -> Result<Secret<String>, 
     token.text().map_err(|error| error.to_string())
 }
 
-/// Asks all other peers at once.
+/// Queries all other peers concurrently.
 async fn survey(discovery: &Discovery) -> Verdict {
     let verdicts = discovery.others().map(async |address| match discovery.ask(address).await {
         Ok(peer) => Verdict::of(&peer.standing, discovery.agrees_with(&peer.standing), discovery.address()),
@@ -139,7 +140,7 @@ async fn survey(discovery: &Discovery) -> Verdict {
 }
 
 impl Verdict {
-    /// What one peer's standing means for the node at `own`; `agrees` is whether both have the same list.
+    /// Evaluates one peer's status for the node at `own`. `agrees` is whether both have the same peer list.
     fn of(standing: &Standing, agrees: bool, own: &str) -> Self {
         let peer = &standing.address;
         match standing.stage {
@@ -155,12 +156,12 @@ impl Verdict {
                 ),
             ),
             Stage::Joining => Self::Taken(format!(
-                "{peer} is joining a cluster; if that cluster is gone, empty the data folder of that node"
+                "{peer} is joining a cluster; if that cluster is gone, empty the data directory of that node"
             )),
             Stage::Founding => Self::Taken(format!(
                 "{peer} began to be initialised, or was first started without cluster.peers: run `keyward operator init` there"
             )),
-            _ if !agrees => Self::Unknown(format!("{peer} has another list in cluster.peers")),
+            _ if !agrees => Self::Unknown(format!("{peer} has a different list in cluster.peers")),
             Stage::Claiming if own < peer.as_str() => Self::Contested,
             Stage::Claiming => Self::Taken(format!("{peer} is being initialised")),
             Stage::Empty => Self::Free,
@@ -176,7 +177,7 @@ impl Verdict {
     }
 }
 
-/// An empty node says that it claims for as long as this lives: also a request that is dropped ends it.
+/// Publishes an empty node's claim until dropped, so a cancelled request also releases the claim.
 struct Claim<'a>(&'a Discovery);
 
 impl<'a> Claim<'a> {
@@ -198,11 +199,11 @@ impl Drop for Claim<'_> {
 
 fn under_way() -> Refusal {
     Refusal::Unavailable(
-        "another request initialises the cluster, or this node is joining it; nothing was changed".into(),
+        "another request is initialising the cluster, or this node is joining it; nothing was changed".into(),
     )
 }
 
-/// In Vault's words, which tools look for.
+/// Uses Vault's wording, which tools match on.
 fn initialised(why: &str) -> Refusal {
     Refusal::malformed(format!("Vault is already initialized: {why}"))
 }
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_empty_peer_with_the_same_list_leaves_the_way_free() {
+    fn only_empty_peer_with_same_list_allows_initialisation() {
         for stage in [Stage::Empty, Stage::Claiming, Stage::Joining, Stage::Founding, Stage::Member] {
             for (peer, agrees) in [("a:1", true), ("a:1", false), ("c:1", true), ("c:1", false)] {
                 assert_eq!(verdict(peer, stage, agrees) == Verdict::Free, stage == Stage::Empty && agrees, "{stage:?}");
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invitation_leads_only_to_listed_peers() {
+    fn invitation_is_restricted_to_listed_peers() {
         let kept = |addresses: &[&str]| {
             let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
             let token = JoinToken::draw(Id::ZERO, [0; 32], addresses, Timestamp::MAX, None, &SeededEntropy::new(1));
@@ -240,9 +241,9 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_claim_the_greater_gives_way() {
+    fn claimant_with_greater_address_yields() {
         assert_eq!(verdict("c:1", Stage::Claiming, true), Verdict::Contested);
         assert!(matches!(verdict("a:1", Stage::Claiming, true), Verdict::Taken(_)));
-        assert!(Verdict::Contested < Verdict::Unknown(String::new()), "it does not wait while a third one is silent");
+        assert!(Verdict::Contested < Verdict::Unknown(String::new()), "it does not wait while a third peer is unreachable");
     }
 }

@@ -1,8 +1,8 @@
-//! `sys/generate-root`: a new root token for whoever could open the seal.
+//! `sys/generate-root`: issues a new root token to the holders of a seal's keys.
 //!
-//! No token is asked for, since there may be none left. The proof is the keys of one seal; a key file counts only where there
-//! are no recovery shares. The new token is given out under a one-time password that only
-//! whoever began knows. Below `sys/generate-root` answers are bare, below `sys/generate-root-token` they stand in `data`.
+//! No token is required, since there may be none left. The keys of one seal are the proof; a key file is accepted only
+//! if there are no recovery shares. The new token is encoded with a one-time password known only to the initiator.
+//! Responses under `sys/generate-root` have no envelope; those under `sys/generate-root-token` are wrapped in `data`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -20,10 +20,11 @@ use serde_json::{Value, json};
 use crate::ceremony::Generating;
 use crate::seal_keys;
 
-/// What a token begins with, by the length of its one-time password: ours, and one that tools insist on which know Vault.
+/// Token prefixes, selected by the length of the one-time password: Keyward's own, and the one that Vault tools
+/// require.
 const PREFIXES: [&str; 2] = ["s.", "hvs."];
 
-/// The family.
+/// The root generation endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.generate-root.read", at: "generate-root/attempt", changes: false, verbs: READ, ..OPEN },
     Endpoint { name: "sys.generate-root", at: "generate-root/attempt", verbs: BEGIN_OR_CANCEL, ..OPEN },
@@ -41,7 +42,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
 
 const READ: &[Operation] = &[Operation::Read];
 const BEGIN_OR_CANCEL: &[Operation] = &[Operation::Update, Operation::Delete];
-/// Whoever has the keys needs no token.
+/// The seal's keys are the proof, so no token is required.
 const OPEN: Endpoint = Endpoint {
     guard: Guard::Nothing,
     told: Told::config("root token"),
@@ -49,10 +50,10 @@ const OPEN: Endpoint = Endpoint {
     ..Endpoint::WRITE
 };
 
-/// Answers the family.
+/// Handles all root generation endpoints.
 ///
 /// # Errors
-/// Sealed, no such verb, or what the ceremony refuses.
+/// The node is sealed, the operation is unsupported, or the ceremony rejects the request.
 async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
     let app = &context.worker.app;
     if app.barrier.is_sealed() {
@@ -73,7 +74,7 @@ async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(if enveloped { Answer::data(&told) } else { Answer::bare(200, &told) })
 }
 
-/// All seals, and the one that has to be opened.
+/// Returns all seals and the name of the one whose keys must be presented.
 fn witness(context: &Context<'_>) -> Result<(Seals, SealName), Refusal> {
     let (seals, app) = (Seals::load(context.reader())?, &context.worker.app);
     let chosen = app.state::<Generating>().seal(app.barrier.now()).filter(|name| suffices(&seals, *name));
@@ -109,7 +110,7 @@ fn otp_length(prefix: &str) -> usize {
     prefix.len() + token::RANDOM_CHARS
 }
 
-/// Begins, with the caller's one-time password or one that is told this once.
+/// Starts a generation with the caller's one-time password, or with a generated one that is returned only once.
 fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     let app = &context.worker.app;
     let given = context.params.string("otp")?.filter(|otp| !otp.is_empty());
@@ -145,15 +146,16 @@ fn begin(context: &Context<'_>) -> Result<Value, Refusal> {
     Ok(told)
 }
 
-/// Takes a share, or what stands in its place. The last one gives the token.
+/// Accepts a share, passphrase or key. Returns the token once the threshold is reached.
 async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
     let ((seals, witness), app) = (witness(context)?, &context.worker.app);
     let key = seal_keys::given(context, witness)?;
     let nonce = context.params.string("nonce")?.unwrap_or_default();
     let Ok(_turn) = app.state::<Generating>().proving.try_lock() else {
-        return Err(Refusal::Unavailable("what somebody else gave is being looked at; try again".into()));
+        return Err(Refusal::Unavailable("another key is being verified; try again".into()));
     };
-    // Keys and shares cannot be guessed: to count them would only let strangers use up the tries of those who have them.
+    // Keys and shares cannot be guessed. Rate limiting them would only let an attacker use up the key holders'
+    // attempts.
     if witness == SealName::Passphrase {
         app.state::<Generating>().pass(context.request.source)?;
     }
@@ -181,7 +183,7 @@ async fn update(context: &Context<'_>) -> Result<Value, Refusal> {
     Ok(told)
 }
 
-/// A new root token, as it is given out: each of its bytes combined with one of the one-time password.
+/// Issues a root token and returns it XORed with the one-time password, in base64.
 async fn issue(context: &Context<'_>, otp: &Secret<String>) -> Result<String, Refusal> {
     let prefix = PREFIXES.into_iter().find(|prefix| otp_length(prefix) == otp.expose().len()).unwrap_or(PREFIXES[0]);
     let token = token::fresh_as(prefix, context.worker.app.barrier.entropy());

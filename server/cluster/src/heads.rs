@@ -1,8 +1,8 @@
-//! Where the audit streams of all nodes stand, kept by all nodes: an end that was cut off is missed.
+//! Replicates the head of every node's audit stream, so that truncation can be detected.
 //!
-//! Each node signs the head of its own stream and gives it to the leader, every few seconds while records come in, and at
-//! a clean stop. It is a row of the state, in clear, since a node has to find its own before anybody unsealed it. A head
-//! comes in without an audit record: a record would move the head.
+//! Each node signs the head of its own stream and sends it to the leader, every few seconds while records are written
+//! and at a clean shutdown. The head is stored unencrypted in the state, since a node must read its own before it is
+//! unsealed. Storing a head writes no audit record, because that would advance the head.
 
 use std::time::Duration;
 
@@ -20,57 +20,59 @@ use keyward_storage::Reader;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-/// Rows of heads: the prefix, then the stream's name.
+/// Key prefix of head rows, followed by the stream name.
 const HEAD: &str = "cluster/audit/";
-/// Heads that are kept: of all members, and of streams that went on under another name.
+/// Maximum number of stored heads, covering all members' streams and those continued under a new name.
 pub const HEADS_MAX: usize = 256;
-/// Of these, how many of one node: its stream, and those that it replaced. All members together do not fill the table.
+/// Maximum number of heads per node: its current stream and those it replaced. All members together cannot fill the
+/// table.
 pub const HEADS_MAX_OF_ONE: usize = 16;
-/// How far an incarnation of a stream may be above the newest known one. They are raised by hand, one at a time; some may
-/// have ended before they gave a head, and a node that was refused once would stay refused.
+/// How far a stream's incarnation may exceed the newest known one. Incarnations are raised manually, one at a time, but
+/// some may have ended before submitting a head, and a node rejected once would be rejected forever.
 const INCARNATIONS_AHEAD_MAX: u64 = 100;
-/// How often a node gives its head while records come in, and after how many records at once.
+/// Interval between submissions while records are written, and the number of records that triggers one immediately.
 const EVERY: Duration = Duration::from_secs(5);
 const RECORDS_MAX: u64 = 1000;
-/// Pause after the leader did not take one.
+/// Retry delay after the leader did not accept a head.
 const AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// Time for the state to catch up before the first one.
+/// Time allowed for the state to catch up before the first submission.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
-/// Time for the last one before a stop.
+/// Time allowed for the final submission at shutdown.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
-/// A head as it is kept.
+/// A stored head.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeadRow {
-    /// What the node signed.
+    /// The checkpoint that the node signed.
     pub checkpoint: String,
-    /// When it came in.
+    /// When the head was received.
     pub taken: Timestamp,
 }
 
-/// Why a head is not taken.
+/// The reason a head was rejected.
 #[derive(Debug, PartialEq)]
 pub enum NotTaken {
-    /// It is no head of this node's, or signed with another key than those before, or of a stream that ended.
+    /// The head is not this node's, is signed with a different key than earlier heads, or belongs to a stream that has
+    /// ended.
     Foreign,
-    /// There is no place for one more stream of this node's: none that is known makes room for it.
+    /// There is no capacity for another stream of this node, and no stored head can be evicted.
     Full,
-    /// Another record is known at its place.
+    /// A different record is stored for the same sequence number.
     Contradicts,
-    /// A later record of the stream is known: it was overtaken on its way, or the stream's end was cut off, which its node
-    /// finds out by itself.
+    /// A later record of the stream is stored. Either the submission was reordered, or the stream was truncated, which
+    /// its node detects itself.
     Older,
-    /// Not now.
+    /// A temporary failure.
     Refused(Refusal),
 }
 
-/// What a node remembers between turns.
+/// State carried between runs of the job.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// `seq` of the head that was given last, and when.
+    /// `seq` and time of the last submitted head.
     given: Option<(u64, Instant)>,
     not_before: Option<Instant>,
-    /// `seq` of the own row that was held against the files last.
+    /// `seq` of this node's stored head when it was last checked against the files.
     checked: u64,
 }
 
@@ -105,10 +107,10 @@ fn key_of(stream: &str) -> Vec<u8> {
     format!("{HEAD}{stream}").into_bytes()
 }
 
-/// Holds the files of this node's stream against the head that the cluster remembers of it.
+/// Checks this node's audit files against the head that the cluster has stored for them.
 ///
 /// # Errors
-/// What is wrong with them, and what to do.
+/// A message that describes the mismatch and how to proceed.
 pub fn check_own(journal: &Journal, reader: &Reader) -> Result<u64, String> {
     let row = reader.row(Table::Config, &key_of(journal.stream())).map_err(|error| error.to_string())?;
     let Some(row) = row else { return Ok(0) };
@@ -117,33 +119,34 @@ pub fn check_own(journal: &Journal, reader: &Reader) -> Result<u64, String> {
     let hash = journal.hash_of(seq).map_err(|error| error.to_string())?;
     let (found, differs) = (journal.opened_at(), hash.is_some_and(|hash| hash != head.hash));
     let what = if has < seq {
-        format!("ends at record {has}, and the cluster remembers record {seq}: its end was cut off")
+        format!("ends at record {has}, and the cluster's stored head is record {seq}: its end was cut off")
     } else if differs && found < seq {
-        // A node that hears of its head late has added records meanwhile.
-        format!("ended at record {found} at the start, and the cluster remembers record {seq}: its end was cut off")
+        // A node that receives its stored head late has appended records in the meantime.
+        format!("ended at record {found} at the start, and the cluster's stored head is record {seq}: its end was cut off")
     } else if differs {
-        format!("has another record {seq} than the one that the cluster remembers")
+        format!("has a record {seq} that differs from the cluster's stored head")
     } else if of_other_key && hash.is_none() {
-        // With its key a node may have moved its old files away. Whoever exchanged the key shows what was signed before.
-        format!("lacks record {seq}, which the cluster remembers as signed with another key than that in identity.json")
+        // With an unchanged key, a node may have archived its old files. After a key change it must still have the
+        // signed record.
+        format!("lacks record {seq}, which the cluster stored as signed with another key than that in identity.json")
     } else {
         if of_other_key {
             tracing::error!(
                 stream = journal.stream(),
-                "the cluster remembers this node's audit stream as signed with another key than that in identity.json: \
+                "the stored head of this node's audit stream is signed with another key than that in identity.json: \
                  compare what `keyward audit heads` shows of it with the keys that were noted"
             );
         }
         return Ok(seq);
     };
     Err(format!(
-        "the audit stream {} {what}, or this is an older copy of the data folder\nkeep the files as evidence, and run \
-         `keyward audit verify --cluster` over them; to go on with a new stream, raise `incarnation` in identity.json by one",
+        "the audit stream {} {what}, or this is an older copy of the data directory\nkeep the files as evidence, and run \
+         `keyward audit verify --cluster` over them; to continue with a new stream, raise `incarnation` in identity.json by one",
         journal.stream()
     ))
 }
 
-/// Gives the leader this node's head if it is time, and looks at what the cluster remembers of its stream.
+/// Checks the stored head of this node's stream, and submits the current head to the leader if it is due.
 pub async fn turn(worker: &Worker, progress: &mut Progress) {
     let app = &worker.app;
     let (seq, now) = (app.journal().head().0, Instant::now());
@@ -166,13 +169,13 @@ pub async fn turn(worker: &Worker, progress: &mut Progress) {
             progress.not_before = Some(now + EVERY);
         }
         Err(refused) => {
-            tracing::error!(?refused, "the cluster does not take the head of this node's audit stream");
+            tracing::error!(?refused, "the cluster rejected the head of this node's audit stream");
             progress.not_before = Some(now + EVERY);
         }
     }
 }
 
-/// The state may have caught up since the start, and with it what is remembered of this node.
+/// Checks the stored head again if it has changed, since the state may have caught up after startup.
 fn check_newest(worker: &Worker, progress: &mut Progress) -> Result<(), ()> {
     let row = worker.reader().row(Table::Config, &key_of(worker.app.journal().stream())).ok().flatten();
     let newest = row.and_then(|row| decode(&row.body).ok()).map_or(0, |(head, _)| head.seq);
@@ -191,7 +194,7 @@ fn check_newest(worker: &Worker, progress: &mut Progress) -> Result<(), ()> {
     }
 }
 
-/// Before a clean stop: a checkpoint over the last records, and its head to the leader, if that can be done at once.
+/// At a clean shutdown, writes a final checkpoint and submits its head to the leader if that is possible without delay.
 pub async fn last(worker: &Worker) {
     let app = &worker.app;
     if let Err(error) = app.journal().last_checkpoint(app.barrier.now()) {
@@ -208,12 +211,13 @@ pub async fn last(worker: &Worker) {
     });
     match given.await {
         Ok(Ok(_)) => {}
-        Ok(Err(refused)) => tracing::warn!(?refused, "the cluster did not take the last head of the audit stream"),
-        Err(_) => tracing::warn!("no node took the last head of the audit stream in time"),
+        Ok(Err(refused)) => tracing::warn!(?refused, "the cluster rejected the last head of the audit stream"),
+        Err(_) => tracing::warn!("no node accepted the last head of the audit stream in time"),
     }
 }
 
-/// Signs the head and has the leader keep it; `None` if there is no record yet, nobody leads, or the node stops.
+/// Signs the head and submits it to the leader. Returns `None` if there is no record yet, there is no leader, or the
+/// node is stopping.
 pub async fn give(worker: &Worker, progress: &mut Progress) -> Result<Option<u64>, NotTaken> {
     let (app, node) = (&worker.app, worker.app.barrier.node());
     let seen = *node.leadership().borrow();
@@ -221,8 +225,8 @@ pub async fn give(worker: &Worker, progress: &mut Progress) -> Result<Option<u64
     if (here && app.barrier.is_sealed()) || (!here && seen.leader.is_none()) {
         return Ok(None);
     }
-    // WHY: the state of a node that has just started may lack its last head. A stream that was cut off and has grown past that
-    // head would take its place unnoticed.
+    // The state of a node that has just started may lack its last head. A truncated stream that has grown past that
+    // head would replace it unnoticed.
     if progress.given.is_none() {
         timeout(CATCH_UP_WAIT, node.read_point()).await.ok().and_then(Result::ok).ok_or(Refusal::NotLeader)?;
         if check_newest(worker, progress).is_err() {
@@ -241,13 +245,13 @@ pub async fn give(worker: &Worker, progress: &mut Progress) -> Result<Option<u64
     Ok(Some(head.seq))
 }
 
-/// A node gives the leader the head of its audit stream.
+/// Node call that submits the head of a node's audit stream to the leader.
 pub const GIVE: NodeCall = NodeCall {
     path: "/node/audit-head",
     answer: |worker, peer, text| Box::pin(async move { Told::status(take_from(worker, peer, &text).await) }),
 };
 
-/// How the answer says why a head was not taken.
+/// Status codes for a rejected head.
 const FOREIGN: u16 = 403;
 const CONTRADICTS: u16 = 409;
 const OLDER: u16 = 410;
@@ -264,7 +268,7 @@ fn not_taken(status: u16) -> Option<NotTaken> {
     }
 }
 
-/// Takes the head of the audit stream of the node `peer`; gives the status.
+/// Handles a head submitted by `peer` and returns the status code.
 async fn take_from(worker: &Worker, peer: u64, text: &[u8]) -> u16 {
     if !worker.app.barrier.node().leads() || worker.app.barrier.is_sealed() {
         return NOT_LEADER;
@@ -279,7 +283,7 @@ async fn take_from(worker: &Worker, peer: u64, text: &[u8]) -> u16 {
         NotTaken::Foreign | NotTaken::Contradicts | NotTaken::Full => {}
     }
     let peer = format!("{peer:016x}");
-    tracing::error!(peer, ?refused, "the head of a node's audit stream is not taken: compare its files");
+    tracing::error!(peer, ?refused, "the head of a node's audit stream was rejected: compare its files");
     match refused {
         NotTaken::Contradicts => CONTRADICTS,
         NotTaken::Full => FULL,
@@ -287,10 +291,10 @@ async fn take_from(worker: &Worker, peer: u64, text: &[u8]) -> u16 {
     }
 }
 
-/// For the leader: takes the head that the member `peer` sent.
+/// On the leader, validates and stores the head sent by the member `peer`.
 ///
 /// # Errors
-/// [`NotTaken`].
+/// [`HeadError`].
 pub async fn take(worker: &Worker, peer: u64, text: &[u8]) -> Result<(), NotTaken> {
     let row = rows::node(worker.reader(), peer)?.ok_or(NotTaken::Foreign)?;
     let text = std::str::from_utf8(text).map_err(|_| NotTaken::Foreign)?;
@@ -308,7 +312,7 @@ pub async fn keep(worker: &Worker, node: Id, head: &SignedHead) -> Result<(), No
     kept
 }
 
-/// The incarnation that the name of a stream of `node` says; each has one name.
+/// Parses the incarnation from the name of a stream of `node`. Only the canonical name is accepted.
 fn incarnation_of(node: Id, stream: &str) -> Option<u64> {
     let incarnation = stream.strip_prefix(&format!("{node}-"))?.parse().ok()?;
     (keyward_audit::stream_name(node, incarnation) == stream).then_some(incarnation)
@@ -331,7 +335,7 @@ fn put(draft: &mut Draft<'_>, node: Id, incarnation: u64, head: &SignedHead) -> 
             return if head.hash == known.hash { Ok(()) } else { Err(NotTaken::Contradicts) };
         }
     }
-    // A stream that another one went on from stays as it is remembered: it has ended, whatever its node tells of it later.
+    // A superseded stream has ended. Its stored head is final, whatever its node submits later.
     let may_be = |newest: u64| (newest..=newest.saturating_add(INCARNATIONS_AHEAD_MAX)).contains(&incarnation);
     if !newest.is_none_or(may_be) {
         return Err(NotTaken::Foreign);
@@ -342,9 +346,10 @@ fn put(draft: &mut Draft<'_>, node: Id, incarnation: u64, head: &SignedHead) -> 
     Ok(draft.put(Table::Config, &key, Columns::default(), &body)?)
 }
 
-/// Sees to it that there is room for a head. Where all places are taken, the oldest head of a node that is no member any
-/// more goes. What a member sends costs no member a head, least of all itself: who rewrites a stream would first push the
-/// true head out with heads that it made up.
+/// Ensures there is capacity for a head. If the table is full, evicts the oldest head of a former member.
+///
+/// A submission never evicts a current member's head, least of all the sender's: an attacker rewriting a stream could
+/// otherwise push out the real head with forged ones.
 fn make_room(draft: &mut Draft<'_>, node: Id, key: &[u8]) -> Result<(), NotTaken> {
     if draft.exists(Table::Config, key)? {
         return Ok(());
@@ -363,7 +368,7 @@ fn make_room(draft: &mut Draft<'_>, node: Id, key: &[u8]) -> Result<(), NotTaken
     Ok(draft.remove(Table::Config, &oldest)?)
 }
 
-/// The one that did not move for the longest time.
+/// Returns the key of the least recently updated head.
 fn oldest(draft: &mut Draft<'_>, keys: Vec<Vec<u8>>) -> Result<Option<Vec<u8>>, Refusal> {
     let mut oldest = None;
     for key in keys {

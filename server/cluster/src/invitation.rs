@@ -1,7 +1,8 @@
-//! Join tokens: drawn for an operator, or brought by the leader to an empty node that `cluster.peers` lists.
+//! Join tokens: created for an operator, or delivered by the leader to an empty node listed in `cluster.peers`.
 //!
-//! The leader dials; nobody can ask for a token. So a node needs the cluster's secret, and has to be reached under a listed name.
-//! An empty node at the address of a member has lost that member's data, and replaces it.
+//! The leader initiates the connection; a node cannot request a token. A node therefore needs the cluster secret and
+//! must be reachable under a listed name. An empty node at a member's address has lost that member's data, and replaces
+//! it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,30 +23,31 @@ use tokio::time::Instant;
 
 use super::renewal;
 
-/// Time between two looks at a peer.
+/// Interval between checks of a peer.
 const EVERY: Duration = Duration::from_millis(500);
-/// A member that was heard so recently is not looked for.
+/// A member with contact this recent is not probed.
 const SILENT_MS: u64 = 2000;
-/// How long the token of an invitation is good, and the pause before the next. WHY: together they keep the tokens of eight peers
+/// TTL of an invitation's token, and the delay before the next invitation. Together they keep the tokens of eight peers
 /// that cannot join below [`TOKENS_MAX`].
 const INVITATION_S: i64 = 60;
 const INVITE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// What the leader does for an empty node.
+/// The leader's next action for an empty node.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// Invites it, in the place of this member if there is one.
+    /// Invites the node, as a replacement for the given member if any.
     Invite(Option<u64>),
-    /// Removes a node that was lost before it took another one's place.
+    /// Removes a node that was lost before it finished replacing another.
     Remove(u64),
-    /// A replacement at this address is about to end.
+    /// A replacement at this address is about to complete.
     Wait,
 }
 
-/// Draws a token, and the row that [`put`] has to write before it counts. The node must be [one of several](renewal::found).
+/// Generates a token and its row. The token is valid once [`put`] has written the row. The node must have [formed a
+/// cluster](renewal::found).
 ///
 /// # Errors
-/// Sealed, or the state cannot be read.
+/// The node is sealed, or the state cannot be read.
 pub fn draw(
     worker: &Worker,
     ttl_s: i64,
@@ -71,15 +73,15 @@ pub fn draw(
 /// Writes the row of a token.
 ///
 /// # Errors
-/// Too many tokens wait.
+/// Too many tokens are pending.
 pub fn put(draft: &mut Draft<'_>, token: &JoinToken, row: &TokenRow) -> Result<(), Refusal> {
     if rows::draft_tokens(draft)? >= TOKENS_MAX {
-        return Err(Refusal::malformed(format!("{TOKENS_MAX} join tokens wait already; they end by themselves")));
+        return Err(Refusal::malformed(format!("{TOKENS_MAX} join tokens are already pending; they expire automatically")));
     }
     Ok(rows::put_token(draft, token.id, row)?)
 }
 
-/// Looks after each peer, so that none waits for another, until the server stops.
+/// Monitors all peers concurrently until the server stops.
 pub async fn run(worker: Rc<Worker>, mut stop: Stop) {
     let Some(discovery) = worker.app.cluster.discovery() else { return };
     tokio::select! {
@@ -112,14 +114,14 @@ async fn look_after(worker: &Worker, discovery: &Discovery, address: &str) {
     }
 }
 
-/// Whether the node at `address` was invited.
+/// Invites the node at `address` if it is empty. Returns whether it was invited.
 async fn invite(worker: &Worker, discovery: &Discovery, address: &str) -> Result<bool, String> {
     let peer = discovery.ask(address).await?;
     let (number, words) = (peer.standing.number, |refusal: Refusal| format!("{refusal:?}"));
     if !peer.standing.stage.waits() {
         return match rows::node(worker.reader(), number).map_err(|error| words(error.into()))? {
             Some(_) => Ok(false),
-            None => Err("it is no member, and not empty: empty its data folder if nobody needs that".into()),
+            None => Err("it is neither a member nor empty: empty its data directory if the data is not needed".into()),
         };
     }
     let Some(token) = token_for(worker, address, number).await.map_err(words)? else { return Ok(false) };
@@ -128,7 +130,7 @@ async fn invite(worker: &Worker, discovery: &Discovery, address: &str) -> Result
     Ok(true)
 }
 
-/// The text of a token for the empty node `number` at `address`; `None` if something else had to be done first.
+/// Creates a token for the empty node `number` at `address`. Returns `None` if another step had to come first.
 async fn token_for(worker: &Worker, address: &str, number: u64) -> Result<Option<SecretBytes>, Refusal> {
     let barrier = &worker.app.barrier;
     barrier.node().read_point().await.map_err(|_| Refusal::NotLeader)?;
@@ -158,7 +160,7 @@ async fn token_for(worker: &Worker, address: &str, number: u64) -> Result<Option
 
 fn next(address: &str, number: u64, rows: &[(u64, NodeRow)], members: &[Member]) -> Step {
     if rows.iter().any(|(known, _)| *known == number) {
-        return Step::Invite(None); // it did not hear that it was let in; its row says whom it replaces
+        return Step::Invite(None); // it missed the join response; its row records which member it replaces
     }
     let votes = |number: u64| members.iter().any(|member| member.node == number && member.role == Role::Voter);
     let mut here = rows.iter().filter(|(_, row)| row.node_address == address);
@@ -174,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_node_takes_the_place_of_whoever_had_its_address() {
+    fn empty_node_replaces_member_at_its_address() {
         let voter = |node| Member { node, address: String::new(), role: Role::Voter, matched: None, heard_ms: None };
         let mut rows = vec![(1, NodeRow::sample(1, "a")), (2, NodeRow::sample(2, "b"))];
         let voters = [voter(1), voter(2)];

@@ -1,9 +1,10 @@
-//! The cluster's side: lets a node in for a token on the join lane, and gives members new certificates on theirs.
+//! Server side of joining: admits a node with a token on the join lane, and renews members' certificates on the member
+//! lane.
 //!
-//! In this order: who leads, how often this address was wrong lately, whether this state is the newest, the token's proof;
-//! only then is anything parsed, signed or written. What makes the node a member is one command: it finds the token's row and
-//! notes in it whom it let in, so that of two nodes with one token one comes in. That one may come again until it was heard of,
-//! since answers get lost.
+//! The checks run in this order: leadership, the address's recent failures, that the state is current, and the token's
+//! proof. Only then is anything parsed, signed or written. A single command makes the node a member and records it in
+//! the token's row, so only one of two nodes with the same token is admitted. Since responses can be lost, that node
+//! may retry until its first contact as a member.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -34,12 +35,12 @@ use crate::renewal::Issuing;
 
 /// Time for the request to arrive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How far clocks may differ.
+/// Maximum clock skew.
 const SKEW_MAX_S: i64 = 300;
-/// The longest URL of an API.
+/// Maximum length of an API URL.
 const URL_BYTES_MAX: usize = 512;
 
-/// Answers one request, and closes.
+/// Handles one request and closes the connection.
 pub async fn serve(worker: &Worker, connection: JoiningConnection) {
     let JoiningConnection { applicant, source, mut stream } = connection;
     let exporter = stream.get_ref().1.export_keying_material([0; 32], EXPORTER, None);
@@ -50,7 +51,7 @@ pub async fn serve(worker: &Worker, connection: JoiningConnection) {
     };
     let Some((request, exporter)) = request else {
         worker.app.cluster.note_closed();
-        return tracing::debug!(source = %source, "a connection to join was closed: it said nothing that makes sense");
+        return tracing::debug!(source = %source, "closed a join connection: no valid request");
     };
     let answer = match (request, &applicant) {
         (Request::Join { token, proof, body }, Applicant::New(stranger)) => {
@@ -62,13 +63,13 @@ pub async fn serve(worker: &Worker, connection: JoiningConnection) {
     if let Ok(message) = answer.encode()
         && let Err(error) = wire::send(&mut stream, &message).await
     {
-        tracing::warn!(source = %source, error = %error, "a node did not take the answer to its request to join");
+        tracing::warn!(source = %source, error = %error, "failed to send the join response");
     }
     drop(tokio::io::AsyncWriteExt::shutdown(&mut stream).await);
     drop(applicant);
 }
 
-/// A token as it was presented: in this TLS session, for this request.
+/// A token as presented in this TLS session, for this request.
 struct Presented<'a> {
     stranger: &'a Stranger,
     exporter: [u8; 32],
@@ -98,25 +99,25 @@ async fn join(worker: &Worker, source: IpAddr, presented: &Presented<'_>) -> Ans
         if *why == Why::Token {
             app.cluster.note_wrong(source, now.seconds());
         }
-        tracing::warn!(source = %source, ?why, reason = %text, "a node was not let in");
+        tracing::warn!(source = %source, ?why, reason = %text, "rejected a join request");
         drop(worker.record(&facts, EventOutcome::Deny, Some("ACCESS_DENIED")).await);
     }
     answer
 }
 
-/// Whom to ask instead, or why nobody can be asked now.
+/// Returns a redirect to the leader or a busy response if this node cannot handle the request.
 fn not_here(worker: &Worker) -> Option<Answer> {
     let barrier = &worker.app.barrier;
     let leadership = *barrier.node().leadership().borrow();
     if leadership.leads {
         let sealed = barrier.is_sealed();
-        return sealed.then(|| Answer::refused(Why::Busy, "the node that leads is sealed: unseal it first"));
+        return sealed.then(|| Answer::refused(Why::Busy, "the leader is sealed: unseal it first"));
     }
     let members = barrier.node().members();
     let leader = leadership.leader.and_then(|leader| members.into_iter().find(|member| member.node == leader));
     Some(match leader {
         Some(leader) => Answer::Elsewhere { node_address: leader.address },
-        None => Answer::refused(Why::Busy, "no node leads at the moment"),
+        None => Answer::refused(Why::Busy, "there is currently no leader"),
     })
 }
 
@@ -125,32 +126,32 @@ fn busy(worker: &Worker, refusal: &Refusal) -> Answer {
     match refusal {
         Refusal::Malformed(text) => Answer::refused(Why::Request, text.clone()),
         Refusal::Internal(detail) | Refusal::Integrity(detail) => {
-            tracing::error!(detail = %detail, "a node could not be let in");
-            Answer::refused(Why::Busy, "an error of the server; its log says which")
+            tracing::error!(detail = %detail, "failed to admit a node");
+            Answer::refused(Why::Busy, "internal server error; see the server log")
         }
         Refusal::Unavailable(text) => Answer::refused(Why::Busy, text.clone()),
-        Refusal::NotLeader => Answer::refused(Why::Busy, "no node leads that has the newest state; try again"),
-        _ => Answer::refused(Why::Busy, "the node that leads cannot write now; try again"),
+        Refusal::NotLeader => Answer::refused(Why::Busy, "there is no leader with up-to-date state; try again"),
+        _ => Answer::refused(Why::Busy, "the leader cannot write now; try again"),
     }
 }
 
 async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts: &Facts) -> Result<Answer, Refusal> {
     let app = &worker.app;
     let keys = app.barrier.keyring()?;
-    // Whoever is refused may take it as final, and a leader that was just elected may lack what was committed before.
+    // The client may treat a rejection as final, and a newly elected leader may not have applied all committed entries.
     app.barrier.node().read_point().await.map_err(|_| Refusal::NotLeader)?;
     let (token, now) = (presented.token, app.barrier.now());
     let Some(row) = rows::token(worker.reader(), token)? else { return Ok(unknown_token()) };
     let key = ProofKey::of_row(&row, token, keys.domain(), &keys.root)
-        .ok_or_else(|| Refusal::internal("the row of a join token does not open"))?;
+        .ok_or_else(|| Refusal::internal("the row of a join token cannot be decrypted"))?;
     if !key.accepts(&presented.exporter, presented.body.expose(), &presented.proof) {
         return Ok(unknown_token());
     }
-    // From here on it is somebody whom an operator trusts.
+    // From here on the client has proved that it holds an operator's token.
     presented.stranger.recognise();
     if row.expires <= app.barrier.judged_at() {
         let text =
-            format!("the join token ended at {}: make a new one with `keyward operator join-token`", row.expires);
+            format!("the join token expired at {}: make a new one with `keyward operator join-token`", row.expires);
         return Ok(Answer::refused(Why::Expired, text));
     }
     let Ok(said) = serde_json::from_slice::<Join>(presented.body.expose()) else {
@@ -174,7 +175,7 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
         Err(error) => return Err(Refusal::internal(error.to_string())),
     };
     let seal_key = said.seal_key.as_ref().map(seal_key).transpose()?;
-    // Whoever comes with this again is the same node: only it has the key.
+    // A retry with the same CSR comes from the same node, since only that node has the key.
     let asked_with = hex::encode(Sha256::digest(&csr));
     app.audit_ready()?;
     let intent = facts.intent(app.barrier.entropy(), now);
@@ -195,11 +196,11 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
             if in_use > said.place.knows() {
                 return Ok(Err(Answer::refused(Why::Request, formats::too_old(in_use))));
             }
-            // One that was removed since the token was made needs no successor.
+            // A member removed since the token was created needs no replacement.
             let replaces = ticket.replaces.or_else(|| known.filter(|_| again)?.replaces).filter(|old| members.iter().any(|(number, _)| number == old));
             let is_other = |other: &u64| *other != number;
             if replaces.is_some() && members.iter().any(|(other, row)| is_other(other) && row.replaces == replaces) {
-                return Ok(Err(Answer::refused(Why::Request, "another node takes the place of this member already")));
+                return Ok(Err(Answer::refused(Why::Request, "another node is already replacing this member")));
             }
             if replaces.is_none() && !again && members.len() >= MEMBERS_MAX {
                 return Ok(Err(Answer::refused(Why::Full, format!("the cluster has {MEMBERS_MAX} members already"))));
@@ -207,7 +208,7 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
             if !again && (known.is_some() || rows::draft_is_gone(draft, number)?) {
                 return Ok(Err(Answer::refused(
                     Why::Request,
-                    "the cluster has, or had, a member of this identity: was the data folder copied? begin with an empty one",
+                    "the cluster has, or had, a member of this identity: was the data directory copied? begin with an empty one",
                 )));
             }
             let at = rows::draft_at(draft, &said.place.node_address)?;
@@ -245,7 +246,7 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
         Err(answer) => return Ok(answer),
     };
     app.cluster.nudge();
-    tracing::info!(node = %node, name = %said.place.name, address = %said.place.node_address, "a node was let in");
+    tracing::info!(node = %node, name = %said.place.name, address = %said.place.node_address, "admitted a node");
     Ok(Answer::Welcome(Box::new(Welcome {
         certificate: STANDARD.encode(&leaf),
         authority: STANDARD.encode(authority.certificate()),
@@ -256,11 +257,11 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
     })))
 }
 
-/// One answer for a token that is not known, not known any more, or not proven: nothing is to be learned from it.
+/// The one response for an unknown, expired or unproven token, so that the cases cannot be distinguished.
 fn unknown_token() -> Answer {
     Answer::refused(
         Why::Token,
-        "the join token is not known here: it lets one node in, and was used, withdrawn, or is not from this cluster\n\
+        "the join token is not known here: it admits one node, and was used, revoked, or is not from this cluster\n\
          make a new one with `keyward operator join-token`",
     )
 }
@@ -281,7 +282,7 @@ fn unfit(said: &Join, expected: Option<&str>, now: Timestamp, source: IpAddr) ->
     }
     if is_loopback(node_address) && !source.is_loopback() {
         let text = format!(
-            "the node says that it is reached at {node_address}, which is every machine's own, and comes from {source}\n\
+            "the node advertises the loopback address {node_address}, but connects from {source}\n\
              set cluster.listen or cluster.advertise to an address that the others can reach"
         );
         return Some(Answer::refused(Why::Request, text));
@@ -290,7 +291,7 @@ fn unfit(said: &Join, expected: Option<&str>, now: Timestamp, source: IpAddr) ->
     (!fits).then(|| Answer::refused(Why::Request, "name or address of the node are not well formed"))
 }
 
-/// Whether name and addresses are what they should be, and nothing that a terminal would take for a command.
+/// Whether the name and addresses are well formed and free of terminal control characters.
 fn fits(place: &Place) -> bool {
     let Place { name, node_address, api_address, version, format: _ } = place;
     is_node_name(name)
@@ -303,10 +304,10 @@ fn fits(place: &Place) -> bool {
 fn seal_key(text: &Secret<String>) -> Result<Secret<[u8; 32]>, Refusal> {
     let bytes = STANDARD.decode(text.expose()).ok().map(SecretBytes::new);
     let key = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes.expose().as_slice()).ok());
-    key.map(Secret::new).ok_or_else(|| Refusal::malformed("the key of the node's seal is not one"))
+    key.map(Secret::new).ok_or_else(|| Refusal::malformed("the node's seal key is invalid"))
 }
 
-/// The local CA of the API, where this node has one. Without it the new node makes its own.
+/// Returns the API's local CA, if this node has one. Otherwise the new node creates its own.
 fn api_authority(worker: &Worker) -> Option<ApiAuthority> {
     let config = &worker.app.config;
     if config.listen.tls != Tls::LocalCa {
@@ -316,10 +317,10 @@ fn api_authority(worker: &Worker) -> Option<ApiAuthority> {
     Some(ApiAuthority { certificate: read("ca.pem")?, key: Secret::new(read("ca.key")?) })
 }
 
-/// The node authority, for as long as it is used.
+/// Loads the node CA. Callers hold it only while using it.
 ///
 /// # Errors
-/// Sealed, or there is none yet.
+/// The node is sealed, or there is no CA yet.
 pub fn authority(worker: &Worker) -> Result<Authority, Refusal> {
     let keys = worker.app.barrier.keyring()?;
     let row = rows::authority(worker.reader())?
@@ -355,7 +356,7 @@ async fn renew(worker: &Worker, peer: u64, body: &SecretBytes) -> Answer {
         Ok(Issuing::Copied) => {
             tracing::error!(
                 node = format!("{peer:016x}"),
-                "a copy of a member's data folder was started, or one that was put back to an older state: it is refused"
+                "a copy of a member's data directory was started, or the directory was rolled back: rejecting the node"
             );
             Answer::refused(Why::Copied, "a later start of this node is known")
         }

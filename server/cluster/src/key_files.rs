@@ -19,7 +19,7 @@ use keyward_peers::rows;
 use keyward_state::Draft;
 use keyward_state::seal::{NewSeal, SealName, SealRecord, Seals};
 
-/// A member gives the leader the record of its new key file.
+/// Node call that submits the record of a member's new key file to the leader.
 pub const ENROL: NodeCall = NodeCall {
     path: "/node/key-file",
     answer: |worker, peer, body| {
@@ -27,10 +27,10 @@ pub const ENROL: NodeCall = NodeCall {
     },
 };
 
-/// Enrols a new key file of this node, if one is awaited.
+/// Enrols a new key file for this node if the rollout is waiting for one.
 ///
 /// # Errors
-/// The file cannot be written, or the leader did not take the record. The call can be repeated.
+/// The file cannot be written, or the leader did not accept the record. The call can be retried.
 pub async fn enrol(worker: &Worker) -> Result<(), Refusal> {
     let (app, node) = (Arc::clone(&worker.app), worker.app.barrier.node());
     // A node that is catching up must not act on a rollout that has ended.
@@ -64,7 +64,7 @@ pub fn members(worker: &Worker, draft: &mut Draft<'_>) -> Result<Vec<Id>, Refusa
     Ok(if ids.is_empty() { vec![worker.app.cluster.node()] } else { ids })
 }
 
-/// The audit record of a change of seals that the server makes by itself.
+/// Returns the audit context for a seal change that the server makes on its own.
 pub fn facts(worker: &Worker, object: &'static str) -> Facts {
     let mut facts = Facts::of_server(&worker.app.barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
@@ -72,7 +72,8 @@ pub fn facts(worker: &Worker, object: &'static str) -> Facts {
     facts
 }
 
-/// A file that is not enrolled is new already: the operator provided it, or an earlier attempt wrote it.
+/// Wraps the root key with a new key file. An existing file that is not enrolled counts as new: the operator provided
+/// it, or an earlier attempt wrote it.
 fn new_record(app: &App, seals: &Seals) -> Result<SealRecord, Refusal> {
     let (keys, entropy) = (app.barrier.keyring()?, app.barrier.entropy());
     let unusable = |error: key_file::KeyFileError| Refusal::Unavailable(error.to_string().into());

@@ -17,10 +17,10 @@ use keyward_core::runtime::keyring::Rotated;
 use keyward_core::runtime::keyring::Settings;
 use keyward_core::error::Refusal;
 
-/// What the settings of the rotation are.
+/// Parameters of the rotation configuration.
 const SETTINGS: [Field; 3] = [Field::bool("enabled"), Field::duration("interval"), Field::int64("max_operations")];
 
-/// The family.
+/// The keyring endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.key-status", at: "key-status", act: Act::Now(status), ..READ },
     Endpoint { name: "sys.rotate", at: "rotate", ..ROTATE },
@@ -49,7 +49,7 @@ fn status(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(answer, &[]))
 }
 
-/// A new epoch for everything sealed from now on; what was sealed before is wrapped anew in the background.
+/// Starts a new epoch for all new data. Existing data is rewrapped in the background.
 async fn rotate(context: &Context<'_>) -> Result<Answer, Refusal> {
     let app = &context.worker.app;
     let _turn = app.rotating.lock().await;
@@ -68,7 +68,7 @@ fn settings(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(answer, &SETTINGS))
 }
 
-/// Sets what is given and leaves the rest.
+/// Updates the given settings and leaves the others unchanged.
 async fn set(context: &Context<'_>) -> Result<Answer, Refusal> {
     let params = context.params;
     params.check(&SETTINGS)?;

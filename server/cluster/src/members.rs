@@ -1,9 +1,9 @@
-//! Membership: what the rows of the cluster say becomes what Raft does, one change at a time.
+//! Membership: reconciles the Raft configuration with the node rows, one change at a time.
 //!
-//! The rows say who should be a member; the leader makes it so: it adds who is missing as one that only listens, lets it
-//! vote once it has kept up for a while, follows a node that moved, and takes away whoever has no row any more. All of it
-//! can stop anywhere and is taken up by the next leader. Every node also renews its certificate here, and one that has just
-//! joined unseals itself when the state with its seal has arrived.
+//! The rows define the desired members. The leader adds missing nodes as learners, promotes them once they have kept up
+//! for a while, updates changed addresses, and removes members without a row. This can be interrupted at any point and
+//! is resumed by the next leader. Every node also renews its certificate here, and a node that has just joined unseals
+//! itself once its seal has been replicated.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -27,66 +27,67 @@ use crate::recovery::finish;
 use crate::unseal::automatic;
 use crate::{renewal, rotation};
 
-/// How often the members are looked at; sooner when something happened.
+/// Reconciliation interval. An event can trigger a run sooner.
 const EVERY: Duration = Duration::from_millis(250);
-/// Pause before something that failed is tried again.
+/// Retry delay after a failure.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// Pause where there was no leader to ask, and after a new certificate.
+/// Retry delay when there was no leader, and after a certificate renewal.
 const LEADER_AFTER: Duration = Duration::from_secs(1);
-/// Entries that a node may be behind and still counts as keeping up.
+/// Maximum number of entries a node may lag and still count as keeping up.
 pub const LAG_MAX: u64 = 1024;
-/// Silence after which it does not.
+/// Time without contact after which a node no longer counts as keeping up.
 pub const SILENT_MS: u64 = 1000;
-/// How long nobody must have led before a node stands that could not write: the others had their time.
+/// Time without a leader before a node that cannot write stands for election, so that the others get the first chance.
 const LEADERLESS: Duration = Duration::from_secs(3);
-/// How long a node must have led before it says of another one that it never came up: whoever led before may have heard it.
+/// How long a node must have been leader before concluding that another never started, since the previous leader may
+/// have had contact with it.
 const LED_MIN: Duration = Duration::from_secs(10);
 
-/// What is to be changed next.
+/// The next membership change.
 #[derive(Debug, PartialEq, Eq)]
 enum Step<'a> {
     Add(u64, &'a str),
     Readdress(u64, &'a str),
     Promote(u64),
-    /// The first one's vote goes to the second.
+    /// Transfers the first node's vote to the second.
     Replace(u64, u64),
-    /// It was let in a moment ago, and is there.
+    /// Records the first contact with a newly admitted node.
     Heard(u64),
-    /// It was let in, and never came up.
+    /// Removes a node that was admitted but never started.
     Forget(u64),
-    /// It has the place that it was to take: whoever had it is no member any more.
+    /// Completes a replacement: the replaced node is no longer a member.
     Arrived(u64),
     Remove(u64),
 }
 
 impl Step<'_> {
-    /// What it does, with the members called as people call them.
+    /// Describes the step, using node names.
     fn words(&self, rows: &[(u64, NodeRow)]) -> String {
         let name = |number: &u64| match rows.iter().find(|(known, _)| known == number) {
             Some((_, row)) => format!("`{}`", row.name),
             None => format!("{number:016x}"),
         };
         match self {
-            Self::Add(number, address) => format!("add {} at {address}, without a vote yet", name(number)),
+            Self::Add(number, address) => format!("add {} at {address} as a learner", name(number)),
             Self::Readdress(number, address) => format!("reach {} at {address}", name(number)),
             Self::Promote(number) => format!("let {} vote", name(number)),
             Self::Replace(old, new) => format!("give the vote of {} to {}", name(old), name(new)),
             Self::Heard(number) => format!("note that {} came up", name(number)),
-            Self::Forget(number) => format!("take away {}, which never came up", name(number)),
+            Self::Forget(number) => format!("remove {}, which never came up", name(number)),
             Self::Arrived(number) => format!("note that {} took its place", name(number)),
             Self::Remove(number) => format!("remove {}", name(number)),
         }
     }
 }
 
-/// What this node remembers from turn to turn. None of it has to outlive it.
+/// In-memory state carried between runs. None of it needs to survive a restart.
 #[derive(Default)]
 struct Memory {
-    /// Since when a node that only listens has kept up.
+    /// Since when each learner has kept up.
     keeping_up: HashMap<u64, Instant>,
-    /// The term that this node leads in, and since when it knows all that was committed before.
+    /// The term in which this node is leader, and since when it has applied all earlier commits.
     leads_since: Option<(u64, Instant)>,
-    /// Not before then: the last try failed.
+    /// Earliest retry times after a failed attempt.
     renew_after: Option<Instant>,
     change_after: Option<Instant>,
     unseal_after: Option<Instant>,
@@ -94,15 +95,15 @@ struct Memory {
     recover_after: Option<Instant>,
     /// When a leader was last known.
     led: Option<Instant>,
-    /// Whether this node came without a seal and waits for the state that holds it.
+    /// Whether this node joined without a seal and is waiting for it to be replicated.
     waits_for_seal: bool,
-    /// Whether this node votes, as it was seen last.
+    /// Whether this node was a voter at the last check.
     votes: Option<bool>,
-    /// What Raft was told about standing for election.
+    /// The candidacy last reported to Raft.
     candidacy: Option<Candidacy>,
 }
 
-/// Looks after the members until the server stops.
+/// Manages the membership until the server stops.
 pub async fn run(worker: Rc<Worker>, mut stop: watch::Receiver<bool>) {
     let mut tick = tokio::time::interval(EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -124,14 +125,14 @@ pub async fn run(worker: Rc<Worker>, mut stop: watch::Receiver<bool>) {
     }
 }
 
-/// Finishes the recovery of a node that was made the only one.
+/// Finishes the recovery of a node that was made the sole member.
 async fn recover(worker: &Worker, recovery: &Recovery, memory: &mut Memory) {
     let now = Instant::now();
     if memory.recover_after.is_some_and(|after| now < after) {
         return;
     }
     if let Err(refusal) = finish(worker, recovery).await {
-        tracing::error!(?refusal, "this node cannot go on alone yet; it tries again");
+        tracing::error!(?refusal, "this node cannot continue as the sole member yet; retrying");
         memory.recover_after = Some(now + AGAIN_AFTER);
     }
 }
@@ -145,7 +146,7 @@ async fn turn(worker: &Worker, memory: &mut Memory) {
         match unseal(worker).await {
             Ok(()) => memory.waits_for_seal = false,
             Err(error) => {
-                tracing::error!(error = %error, "this node could not unseal itself with its own seal; it tries again");
+                tracing::error!(error = %error, "this node could not unseal itself with its own seal; retrying");
                 memory.unseal_after = Some(now + AGAIN_AFTER);
             }
         }
@@ -154,36 +155,36 @@ async fn turn(worker: &Worker, memory: &mut Memory) {
     campaign(worker, memory, now).await;
     renewal::give_way(worker);
     if let Err(refusal) = rotation::follow(worker) {
-        tracing::warn!(?refusal, "the node authorities to trust are looked at again in a moment");
+        tracing::warn!(?refusal, "failed to update the trusted node CAs; retrying");
     }
     if passed(memory.renew_after) && renewal::is_due(worker) {
         memory.renew_after = Some(now + AGAIN_AFTER);
         match renewal::renew(worker).await {
-            // What it got may be what it has to tell next.
+            // The result may require another renewal right away.
             Ok(()) => memory.renew_after = Some(now + LEADER_AFTER),
             Err(_) if worker.app.barrier.node().leadership().borrow().leader.is_none() => {
                 memory.renew_after = Some(now + LEADER_AFTER);
             }
-            Err(refusal) => tracing::warn!(?refusal, "the certificate of this node is renewed later"),
+            Err(refusal) => tracing::warn!(?refusal, "failed to renew this node's certificate; retrying"),
         }
     }
     if !worker.app.barrier.node().leadership().borrow().leads {
         memory.keeping_up.clear();
     } else if passed(memory.change_after) {
         if let Err(why) = reconcile(worker, memory).await {
-            tracing::warn!(reason = %why, "the members are looked at again in a moment");
+            tracing::warn!(reason = %why, "failed to reconcile the members; retrying");
             memory.change_after = Some(now + AGAIN_AFTER);
         }
         if let Err(refusal) = rotation::advance(worker).await {
-            tracing::warn!(?refusal, "the rotation of the node authority goes on later");
+            tracing::warn!(?refusal, "failed to advance the node CA rotation; retrying");
         }
         if let Err(refusal) = forget_expired(worker).await {
-            tracing::warn!(?refusal, "join tokens whose time is up are removed later");
+            tracing::warn!(?refusal, "failed to remove expired join tokens; retrying");
         }
     }
 }
 
-/// Says so when this node gets its vote.
+/// Logs when this node becomes a voter.
 fn note_vote(worker: &Worker, memory: &mut Memory) {
     let (members, me) = (worker.app.barrier.node().members(), worker.app.cluster.number());
     let votes = members.iter().any(|member| member.node == me && member.role == Role::Voter);
@@ -192,11 +193,12 @@ fn note_vote(worker: &Worker, memory: &mut Memory) {
     }
 }
 
-/// A node that is sealed does not lead. Nor does one that was removed and is still a member for Raft: only another leader can
-/// end that; if it hears of none it asks the others whether it is done. One whose disk is full, or whose audit is late, could
-/// not write, and leaves the lead to others; so does one whose data is damaged. One that leads lets another.
+/// Reports to Raft whether this node may stand for election.
 ///
-/// WHY: where all disks are full somebody has to lead nevertheless, or nobody could read.
+/// A sealed node must not lead. Nor must a removed node that Raft still counts as a member: only another leader can
+/// complete the removal, and if it sees no leader it asks the others whether that has happened. A node with a full
+/// disk, a lagging audit log or damaged data defers to others, and hands over if it is the leader. It still stands if
+/// no leader emerges, because reads need a leader even when all disks are full.
 async fn campaign(worker: &Worker, memory: &mut Memory, now: Instant) {
     let node = worker.app.barrier.node();
     let leader = node.leadership().borrow().leader;
@@ -225,12 +227,12 @@ async fn campaign(worker: &Worker, memory: &mut Memory, now: Instant) {
     }
 }
 
-/// Whether this node would refuse writes for want of space, for its state or its audit.
+/// Whether this node would reject writes for lack of disk space for its state or audit log.
 fn has_no_space(app: &App) -> bool {
     app.audit_is_late() || app.barrier.node().status().disk_full
 }
 
-/// Takes the next step towards what the rows say, if there is one.
+/// Applies the next membership change that the rows require, if any.
 async fn reconcile(worker: &Worker, memory: &mut Memory) -> Result<(), String> {
     let app = &worker.app;
     let node = app.barrier.node();
@@ -238,9 +240,9 @@ async fn reconcile(worker: &Worker, memory: &mut Memory) -> Result<(), String> {
     let leads_since = match memory.leads_since {
         Some((of, since)) if of == term => since,
         _ => {
-            // Raft knows of members as soon as they are in its log. The rows must say all that was committed before, or a new
-            // leader would take away whom it has no row of yet.
-            node.read_point().await.map_err(|error| format!("it is not known yet who the members are: {error}"))?;
+            // Raft sees members as soon as they are in its log. The rows must reflect all earlier commits, or a new
+            // leader would remove members whose rows it has not applied yet.
+            node.read_point().await.map_err(|error| format!("the membership is not known yet: {error}"))?;
             let now = Instant::now();
             memory.leads_since = Some((term, now));
             now
@@ -267,13 +269,13 @@ async fn reconcile(worker: &Worker, memory: &mut Memory) -> Result<(), String> {
     };
     match changed {
         Ok(()) => tracing::info!(change = step.words(&rows), "the members changed"),
-        Err(ChangeError::NotLeader { .. }) => {} // the next one takes it up
+        Err(ChangeError::NotLeader { .. }) => {} // the next leader resumes it
         Err(error) => return Err(format!("{}: {error}", step.words(&rows))),
     }
     Ok(())
 }
 
-/// Whether a member answers and has nearly all of the log.
+/// Whether a member is reachable and has nearly all of the log.
 pub fn keeps_up(member: &Member, committed: u64) -> bool {
     member.heard_ms.is_some_and(|heard| heard <= SILENT_MS)
         && member.matched.is_some_and(|matched| matched.saturating_add(LAG_MAX) >= committed)
@@ -288,8 +290,8 @@ fn note_keeping_up(members: &[Member], committed: u64, since: &mut HashMap<u64, 
     }
 }
 
-/// The next step from `members` to `rows`. Nothing is done before this node, which leads, has a row itself: an
-/// installation from before there were any is not taken apart.
+/// Returns the next step from `members` towards `rows`. Does nothing until the leader itself has a row, so that an
+/// installation that predates node rows is not dismantled.
 fn next<'a>(
     me: u64,
     rows: &'a [(u64, NodeRow)],
@@ -301,7 +303,7 @@ fn next<'a>(
     let member_of = |number: u64| members.iter().find(|member| member.node == number);
     row_of(me)?;
     let gone = members.iter().filter(|member| member.node != me && row_of(member.node).is_none());
-    // The one that was silent for longest first: whoever answers may be needed until the others are gone.
+    // Remove the longest unreachable member first: reachable ones may be needed for the quorum until then.
     if let Some(gone) = gone.max_by_key(|member| member.heard_ms.unwrap_or(u64::MAX)) {
         return Some(Step::Remove(gone.node));
     }
@@ -316,7 +318,7 @@ fn next<'a>(
         }
     }
     if let Some((new, row)) = rows.iter().find(|(number, row)| row.replaces.is_some() && is_voter(*number)) {
-        // Both vote where the old one was the only one, and had nobody else to hand over to.
+        // Both are voters if the old node was the only voter and had no other node to hand over to.
         return Some(
             row.replaces.filter(|old| is_voter(*old)).map_or(Step::Arrived(*new), |old| Step::Replace(old, *new)),
         );
@@ -340,7 +342,7 @@ fn next<'a>(
     )
 }
 
-/// Writes into the rows what a step that is none of Raft's says.
+/// Applies a step that changes only the rows, not the Raft configuration.
 async fn note(worker: &Worker, number: u64, step: &Step<'_>) -> Result<(), Refusal> {
     let (request, intent) = renewal::intent(worker);
     let barrier = &worker.app.barrier;
@@ -368,7 +370,7 @@ async fn note(worker: &Worker, number: u64, step: &Step<'_>) -> Result<(), Refus
     if matches!(step, Step::Forget(_)) {
         tracing::warn!(
             node = format!("{number:016x}"),
-            "a node that was let in never came up: it is no member any more"
+            "an admitted node never came up and was removed"
         );
     }
     Ok(())
@@ -379,14 +381,14 @@ fn has_seal(worker: &Worker) -> bool {
     seal::opens_itself(worker.reader(), worker.app.cluster.node()).unwrap_or(false)
 }
 
-/// Whether the state has come to the seal that this node got when it joined. Before that, it holds the one that the founder
-/// had alone, which names no node.
+/// Whether the seal that this node received on joining has been applied. Before that, the state holds the founder's
+/// standalone seal, which names no node.
 fn was_given_seal(worker: &Worker) -> bool {
     let me = worker.app.cluster.node();
     seal::records(worker.reader()).is_ok_and(|records| records.iter().any(|record| record.is_bound_to(me)))
 }
 
-/// Unseals with the key file. Reads every row once, hence not on this thread.
+/// Unseals with the key file. This reads every row, so it runs on a blocking thread.
 async fn unseal(worker: &Worker) -> Result<(), String> {
     let app = std::sync::Arc::clone(&worker.app);
     let opening = tokio::task::spawn_blocking(move || {
@@ -398,7 +400,7 @@ async fn unseal(worker: &Worker) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes the rows of join tokens whose time is up.
+/// Removes the rows of expired join tokens.
 async fn forget_expired(worker: &Worker) -> Result<(), Refusal> {
     let barrier = &worker.app.barrier;
     if barrier.is_sealed() {
@@ -460,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_calls_members_as_people_do() {
+    fn step_description_uses_node_names() {
         let mut rows = [row(1, "a"), row(0xab, "b")];
         (rows[0].1.name, rows[1].1.name) = ("one".into(), "two".into());
         assert_eq!(Step::Promote(0xab).words(&rows), "let `two` vote");
@@ -469,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_that_were_removed_the_lost_ones_go_first() {
+    fn unreachable_members_are_removed_first() {
         let voter = |node, heard_ms| Member { heard_ms, ..member(node, "a", Role::Voter) };
         let rows = [row(1, "a"), row(3, "a"), row(5, "a")];
         let lost = voter(5, Some(60_000));
@@ -503,10 +505,10 @@ mod tests {
         assert_eq!(
             next(1, &rows, &done, &settled, &|_| false),
             Some(Step::Arrived(4)),
-            "a leader that takes over goes on here"
+            "a new leader resumes here"
         );
         let half = [voter(1), voter(2), member(4, "a", Role::Learner)];
-        assert_eq!(next(1, &rows, &half, &none, &|_| false), None, "whoever was replaced is not added again");
+        assert_eq!(next(1, &rows, &half, &none, &|_| false), None, "a replaced node is not added again");
         assert_eq!(next(1, &rows, &half, &settled, &|_| false), Some(Step::Promote(4)), "it lost its vote otherwise");
     }
 
@@ -520,12 +522,12 @@ mod tests {
         assert_eq!(next(1, &rows, &listens, &settled, &never), Some(Step::Replace(1, 2)));
         let both = [voter(1), voter(2)];
         assert_eq!(next(1, &rows, &both, &settled, &never), Some(Step::Replace(1, 2)), "it hands over");
-        assert_eq!(next(2, &rows, &both, &settled, &never), Some(Step::Replace(1, 2)), "and is taken away");
+        assert_eq!(next(2, &rows, &both, &settled, &never), Some(Step::Replace(1, 2)), "and is removed");
         assert_eq!(next(2, &rows, &[voter(2)], &settled, &never), Some(Step::Arrived(2)));
     }
 
     #[test]
-    fn whoever_was_let_in_and_never_came_up_goes() {
+    fn admitted_node_that_never_starts_is_removed() {
         let awaited = |number| (number, NodeRow { request: Some("h".into()), ..row(number, "a").1 });
         let rows = [row(1, "a"), awaited(2)];
         let silent = Member { heard_ms: None, matched: None, ..member(2, "a", Role::Learner) };
@@ -536,11 +538,11 @@ mod tests {
         let there = member(2, "a", Role::Learner);
         assert_eq!(next(1, &rows, &[leader.clone(), there], &none, &late), Some(Step::Heard(2)));
         let voter = Member { heard_ms: None, ..member(2, "a", Role::Voter) };
-        assert_eq!(next(1, &rows, &[leader, voter], &none, &late), None, "whoever votes stays, whatever a row says");
+        assert_eq!(next(1, &rows, &[leader, voter], &none, &late), None, "a voter stays regardless of its row");
     }
 
     #[test]
-    fn whoever_falls_silent_or_behind_begins_anew() {
+    fn unreachable_or_lagging_learner_restarts_settle_time() {
         let mut since = HashMap::new();
         let at = |heard_ms, matched| Member { heard_ms, matched, ..member(2, "a", Role::Learner) };
         note_keeping_up(&[at(Some(10), Some(5000))], 5000, &mut since);

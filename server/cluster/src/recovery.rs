@@ -1,4 +1,4 @@
-//! The second part, at the start after it: the cluster becomes another one, of this node alone.
+//! Second phase of a recovery, run at the next start: forms a new cluster with this node as its only member.
 
 use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
@@ -10,11 +10,11 @@ use keyward_state::seal;
 
 use super::renewal;
 
-/// Takes whoever was left out out of the state, gives the cluster its new id, and this node a new authority. Called again
-/// it goes on where it stopped. `false`: it cannot be done yet, since this node is sealed or does not lead yet.
+/// Removes the other members from the state, gives the cluster its new id, and creates a new node CA. Resumes where it
+/// stopped if called again. Returns `false` while this node is sealed or not yet the leader.
 ///
 /// # Errors
-/// Something cannot be written.
+/// A write fails.
 pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusal> {
     let app = &worker.app;
     let barrier = &app.barrier;
@@ -38,7 +38,7 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
                         rows::remove_node(draft, number)?;
                     }
                 }
-                // Whoever has a copy of the old authority's key, or a token that names it, comes in no more.
+                // Locks out any holder of the old CA's key or of a token that names it.
                 rows::remove_authority(draft)?;
                 rows::remove_tokens(draft)?;
                 Ok::<_, Refusal>(seal::rename_cluster(draft, recovery.cluster)?)
@@ -49,7 +49,7 @@ pub async fn finish(worker: &Worker, recovery: &Recovery) -> Result<bool, Refusa
     app.cluster.recovered().map_err(|error| Refusal::Unavailable(error.to_string().into()))?;
     tracing::warn!(
         cluster = %recovery.cluster, index = recovery.index, term = recovery.term,
-        "this node went on alone from here; whoever was a member before has to join anew"
+        "this node now continues alone; former members must rejoin"
     );
     Ok(true)
 }

@@ -1,7 +1,8 @@
-//! `sys/rekey` and `sys/seals`: new keys for a seal, another kind of seal, a further seal, or one less.
+//! `sys/rekey` and `sys/seals`: replaces a seal's keys, changes its kind, adds a seal or removes one.
 //!
-//! Every change is one ceremony: `init` says what is to change, `update` takes the keys of a present seal, and `verify` takes
-//! the new shares back. Each step needs a token as well. Vault's routes answer bare, OpenBao's below `sys/rotate` in `data`.
+//! Every change is one ceremony: `init` describes the change, `update` accepts the keys of an existing seal, and
+//! `verify` checks the new shares. Each step also requires a token. Vault's routes respond without an envelope;
+//! OpenBao's under `sys/rotate` wrap the response in `data`.
 
 mod begin;
 pub mod state;
@@ -21,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::rekey::state::{Rekey, Rekeying};
 
-/// The family.
+/// The rekey and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.seals", at: "seals", told: Told::system("seal"), act: Act::Now(list), ..Endpoint::READ },
     step("sys.rekey.init", "rekey/init", ALL),
@@ -78,7 +79,7 @@ async fn act(context: &Context<'_>) -> Result<Answer, Refusal> {
             None => status(&seals, current.as_ref(), recovery),
         },
         ("verify", _) => steps::verify(context, current).await?,
-        // Vault keeps only shares that are encrypted to PGP keys, which are not offered.
+        // Vault backs up only PGP-encrypted shares, which are not supported.
         (_, Read) => return Err(Refusal::malformed("no backed-up keys found")),
         _ => return Ok(Answer::no_content()),
     };
@@ -125,7 +126,7 @@ fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     })))
 }
 
-/// Whether this node's key file holds a key that its next start would refuse.
+/// Whether this node's key file holds a key that would be rejected at the next start.
 fn has_wrong_key_file(context: &Context<'_>, seals: &Seals) -> Result<bool, Refusal> {
     let (app, domain) = (&context.worker.app, context.keys()?.domain());
     let mut own = seal::records(context.reader())?;

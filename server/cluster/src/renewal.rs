@@ -1,9 +1,8 @@
-//! Certificates after the first: for this node when it becomes one of several, and for every member before its old one
-//! ends.
+//! Node certificates: issued when a standalone node forms a cluster, and renewed for every member before they expire.
 //!
-//! The leader signs, for members only, and notes it in the member's row. A node whose certificate ended while it was
-//! down, or that finds no leader, and that is unsealed, signs for itself: it holds the root key anyway, and without that a
-//! cluster that was switched off for a day could not come back.
+//! The leader signs, for members only, and records this in the member's row. An unsealed node signs its own certificate
+//! if the old one expired while it was down or it finds no leader. It holds the root key anyway, and otherwise a
+//! cluster that was switched off for a day could not restart.
 
 use std::io;
 use std::sync::Arc;
@@ -31,34 +30,34 @@ use rustls_pki_types::CertificateDer;
 use super::rotation;
 use crate::join_server::authority as signing;
 
-/// Authorities that a member can say it trusts.
+/// Maximum number of trusted CAs that a member can report.
 const TRUSTED_MAX: usize = 4;
-/// How often a member sends on to another one that leads.
+/// Maximum number of hops when following redirects to the leader.
 const HOPS_MAX: usize = 2;
 
-/// A certificate, that of the authority which signed it, and the incarnation that it is for.
+/// A certificate, the certificate of its issuing CA, and the incarnation it was issued for.
 pub type Issued = (CertificateDer<'static>, CertificateDer<'static>, u64);
 
-/// What becomes of a member's wish for a certificate.
+/// The outcome of a member's certificate request.
 #[derive(Debug)]
 pub enum Issuing {
-    /// It has one.
+    /// A certificate was issued.
     Issued(Issued),
-    /// It is no member.
+    /// The node is not a member.
     Stranger,
-    /// Another process is this member by now.
+    /// Another process has taken over this member's identity.
     Copied,
 }
 
-/// What a process says whose place was taken.
-const COPIED: &str = "another process was started with a copy of this node's data folder, or this one was put back to an older \
-                      state: only the last one that was started is the node; empty this folder if it is the copy";
+/// Fatal error message of a process whose identity was taken over.
+const COPIED: &str = "another process was started with a copy of this node's data directory, or this one was rolled back to an older \
+                      state: only the last one that was started is the node; empty this directory if it is the copy";
 
-/// Makes this node one of several, if it is alone: opens its port, and writes what the others need to know of it. Done on
-/// the leader, before the first join token.
+/// Turns a standalone node into a cluster: opens its node port and writes its node row. Runs on the leader before the
+/// first join token is created.
 ///
 /// # Errors
-/// Not the leader, sealed, the port cannot be opened, or nothing can be written.
+/// The node is not the leader or is sealed, the port cannot be opened, or the write fails.
 pub async fn found(worker: &Worker) -> Result<(), Refusal> {
     let app = &worker.app;
     let cluster = &app.cluster;
@@ -117,13 +116,14 @@ pub async fn found(worker: &Worker) -> Result<(), Refusal> {
     establish(worker, applicant, (leaf, authority.certificate().clone()), &trusted)
 }
 
-/// What the leader gives the member `number` that says `said`: a certificate over the key in `csr`.
+/// On the leader, issues the member `number` a certificate for the key in `csr`.
 ///
 /// # Errors
-/// A request that is none, sealed, the newest state is not known here, or nothing can be written.
+/// The request is invalid, the node is sealed, its state is not current, or the write fails.
 pub async fn issue(worker: &Worker, number: u64, csr: &[u8], said: &Renew) -> Result<Issuing, Refusal> {
     let app = &worker.app;
-    // A leader that was just elected may lack what was committed before: it would call a member a copy, which then ends.
+    // A newly elected leader may not have applied all committed entries. It would mistake a member for a copy, which
+    // would then stop.
     app.barrier.node().read_point().await.map_err(|_| Refusal::NotLeader)?;
     let Some(row) = rows::node(worker.reader(), number)? else { return Ok(Issuing::Stranger) };
     let Some(incarnation) = row.incarnation_for(said.incarnation, said.start.as_deref(), &said.before) else {
@@ -131,7 +131,8 @@ pub async fn issue(worker: &Worker, number: u64, csr: &[u8], said: &Renew) -> Re
     };
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
     let authority = signing(worker)?;
-    // What it says that it has, not what it gets now: that may not arrive. It comes again and says so.
+    // Record the CAs that the member reports, not the one issued now: the response may be lost. The member reports
+    // again later.
     let trusts: Vec<String> = said.trusts.iter().take(TRUSTED_MAX).cloned().collect();
     let subject = Subject { cluster: installation.cluster, node: row.node, number, incarnation };
     let leaf = authority.issue(csr, subject, app.barrier.now().seconds()).map_err(|error| match error {
@@ -142,7 +143,7 @@ pub async fn issue(worker: &Worker, number: u64, csr: &[u8], said: &Renew) -> Re
     let (is_written, _) = app
         .barrier
         .write(&worker.desk, request, &|| intent.clone(), |draft| {
-            // Two may ask as one member: the second one finds that the first was here.
+            // Two processes may request as the same member. The second sees the first one's write.
             let row = rows::draft_node(draft, number)?;
             let next = |row: &NodeRow| row.incarnation_for(said.incarnation, said.start.as_deref(), &said.before);
             let Some(row) = row.filter(|row| next(row) == Some(incarnation)) else { return Ok(false) };
@@ -178,7 +179,7 @@ pub async fn issue(worker: &Worker, number: u64, csr: &[u8], said: &Renew) -> Re
     Ok(if is_written { issued } else { Issuing::Copied })
 }
 
-/// Whether this node needs a new certificate, or has to tell the others that it moved or runs another version.
+/// Whether this node needs a new certificate, or must report a changed address or version.
 pub fn is_due(worker: &Worker) -> bool {
     let app = &worker.app;
     let Some(trust) = app.cluster.trust() else { return false };
@@ -187,7 +188,7 @@ pub fn is_due(worker: &Worker) -> bool {
         let place = app.cluster.place(app.address()).ok();
         row.zip(place).is_some_and(|(row, place)| {
             let NodeRow { name, node_address, api_address, version, format, .. } = row;
-            // A leader of an older version keeps none of it: it would be told again and again.
+            // An older leader does not store these fields, so they would be reported forever.
             let (keeps_version, keeps_format) = keeps(worker);
             let version = if keeps_version { version } else { place.version.clone() };
             let format = if keeps_format { format } else { place.format };
@@ -200,7 +201,7 @@ pub fn is_due(worker: &Worker) -> bool {
         || !app.cluster.has_incarnation()
 }
 
-/// Whether the leader writes down which version a member runs, and which format it knows. It does if it has written its own.
+/// Whether the leader stores a member's version and supported format. It does if it has stored its own.
 fn keeps(worker: &Worker) -> (bool, bool) {
     let leadership = *worker.app.barrier.node().leadership().borrow();
     let row = || leadership.leader.and_then(|leader| rows::node(worker.reader(), leader).ok().flatten());
@@ -210,10 +211,10 @@ fn keeps(worker: &Worker) -> (bool, bool) {
     }
 }
 
-/// Gets a new certificate for this node: from the leader, or, where that cannot be and time presses, from itself.
+/// Renews this node's certificate through the leader, or signs it locally if that fails and renewal is urgent.
 ///
 /// # Errors
-/// There is no leader that gives one, and time does not press or this node is sealed.
+/// No leader issues a certificate, and renewal is not urgent or this node is sealed.
 pub async fn renew(worker: &Worker) -> Result<(), Refusal> {
     let app = &worker.app;
     let _turn = app.cluster.changing.lock().await;
@@ -231,7 +232,7 @@ pub async fn renew(worker: &Worker) -> Result<(), Refusal> {
         match ask_leader(worker, leadership.leader, &said).await {
             Ok(issuing) => issuing,
             Err(error) if presses(worker, &trust) && !app.barrier.is_sealed() => {
-                tracing::info!(error = %error, "no leader gives a certificate in time: this node signs for itself");
+                tracing::info!(error = %error, "no leader issued a certificate in time: this node signs for itself");
                 alone(worker, &applicant)?
             }
             Err(error) => {
@@ -249,7 +250,7 @@ pub async fn renew(worker: &Worker) -> Result<(), Refusal> {
     };
     let trusted = rotation::trusted(worker)?.unwrap_or_else(|| trust.trusted().to_vec());
     establish(worker, applicant, (leaf, ca), &trusted)?;
-    // Signed for itself, it has asked nobody which incarnation it is.
+    // A node that signed its own certificate has not had its incarnation confirmed.
     if given > incarnation || said.start.is_none() {
         app.cluster.incarnate(given).map_err(keep)?;
     }
@@ -259,20 +260,21 @@ pub async fn renew(worker: &Worker) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Shows the other members the certificate of this start: from then on they take nothing from a copy that has an earlier one.
+/// Presents this start's certificate to the other members, so that they reject any copy with an earlier one.
 fn show(worker: &Worker) {
     let (node, own) = (worker.app.barrier.node(), worker.app.cluster.number());
     let Some(trust) = worker.app.cluster.trust() else { return };
     for member in node.members().into_iter().filter(|member| member.node != own) {
         let trust = Arc::clone(&trust);
         node.spawn(async move {
-            // The handshake is all that it is about. Who cannot be reached now sees it with the next link.
+            // Only the handshake matters. An unreachable member sees the certificate on the next connection.
             drop(dial(&trust, Lane::Raft, member.node, &member.address).await);
         });
     }
 }
 
-/// Stops this node if another process is it by now. Its row says so as soon as that one has its incarnation.
+/// Stops this node if another process has taken over its identity. Its row shows this as soon as that process has its
+/// incarnation.
 pub fn give_way(worker: &Worker) {
     let cluster = &worker.app.cluster;
     let row = rows::node(worker.reader(), cluster.number()).ok().flatten();
@@ -281,17 +283,17 @@ pub fn give_way(worker: &Worker) {
     }
 }
 
-/// Whether this node cannot wait for somebody else to sign: its certificate ends, or nobody takes it any more.
+/// Whether this node cannot wait for a leader to sign: its certificate is about to expire or is no longer trusted.
 fn presses(worker: &Worker, trust: &Trust) -> bool {
     trust.held().is_pressing(worker.app.barrier.now().seconds()) || rotation::is_left_behind(worker)
 }
 
-/// A certificate that this node gives itself, if it is a member as far as it knows.
+/// Issues this node a certificate locally, if its own state lists it as a member.
 fn alone(worker: &Worker, applicant: &Applicant) -> Result<Issuing, Refusal> {
     let app = &worker.app;
     let Some(row) = rows::node(worker.reader(), app.cluster.number())? else { return Ok(Issuing::Stranger) };
     let installation = seal::installation(worker.reader())?.ok_or(Refusal::Sealed)?;
-    // The state may lag behind what this node had shown before.
+    // The state may lag behind the certificate that this node has already presented.
     let shown = app.cluster.trust().map_or(0, |trust| trust.held().facts.incarnation);
     let incarnation = row.incarnation.max(shown);
     let subject = Subject { incarnation, ..app.cluster.subject(installation.cluster) };
@@ -301,14 +303,15 @@ fn alone(worker: &Worker, applicant: &Applicant) -> Result<Issuing, Refusal> {
     Ok(Issuing::Issued((leaf, authority.certificate().clone(), app.cluster.incarnation())))
 }
 
-/// Asks the leader, or, where none is known, whoever answers: a copy of a node that runs elsewhere hears of no leader.
-/// That one may lead: the others then name this node, at the address where it is not.
+/// Requests a certificate from the leader. If no leader is known, tries every member, because a copy of a node that
+/// runs elsewhere receives no heartbeats. The original may be the leader, in which case the others redirect to this
+/// node's id at the original's address.
 async fn ask_leader(worker: &Worker, leader: Option<u64>, said: &Renew) -> io::Result<Issuing> {
     let app = &worker.app;
     let members = app.barrier.node().members();
     let mut others = members.clone();
     others.retain(|member| member.node != app.cluster.number() || member.address != said.place.node_address);
-    let mut last = io::Error::new(io::ErrorKind::NotConnected, "no other member answers");
+    let mut last = io::Error::new(io::ErrorKind::NotConnected, "no other member responds");
     let is_first =
         |member: &&Member| leader.map_or(member.node != app.cluster.number(), |leader| leader == member.node);
     for first in others.iter().filter(is_first) {
@@ -316,7 +319,7 @@ async fn ask_leader(worker: &Worker, leader: Option<u64>, said: &Renew) -> io::R
         for _ in 0..HOPS_MAX {
             match ask(worker, asked, said).await {
                 Ok(Reply::Issuing(issuing)) => return Ok(issuing),
-                // At the address of this node, too: where that leads to another process, this one is the copy.
+                // This includes this node's own address: if it leads to another process, this one is the copy.
                 Ok(Reply::Elsewhere(address)) => match members.iter().find(|member| member.address == address) {
                     Some(leads) => asked = leads,
                     None => break,
@@ -331,7 +334,7 @@ async fn ask_leader(worker: &Worker, leader: Option<u64>, said: &Renew) -> io::R
     Err(last)
 }
 
-/// What one member says.
+/// One member's response.
 enum Reply {
     Issuing(Issuing),
     Elsewhere(String),
@@ -353,7 +356,7 @@ async fn ask(worker: &Worker, member: &Member, said: &Renew) -> io::Result<Reply
             if trust.trusted().contains(&issued.1) {
                 Ok(Reply::Issuing(Issuing::Issued(issued)))
             } else {
-                Err(io::Error::other("an authority signed that this node does not trust"))
+                Err(io::Error::other("the certificate was signed by a CA that this node does not trust"))
             }
         }
         Answer::Elsewhere { node_address } => Ok(Reply::Elsewhere(node_address)),
@@ -372,13 +375,13 @@ fn establish(
     let file = applicant.file(&leaf);
     let held = applicant.receive(leaf, ca).map_err(|error| Refusal::internal(error.to_string()))?;
     worker.app.cluster.establish(held, trusted, &file).map_err(|error| {
-        Refusal::Unavailable(format!("the certificate of this node cannot be kept: {error}").into())
+        Refusal::Unavailable(format!("the certificate of this node cannot be stored: {error}").into())
     })?;
     tracing::info!("this node has a new certificate");
     Ok(())
 }
 
-/// The record of a change of the members that the server makes by itself.
+/// Returns the request id and audit intent for a membership change that the server makes on its own.
 pub fn intent(worker: &Worker) -> (Id, Vec<u8>) {
     let barrier = &worker.app.barrier;
     let request = Id::random(barrier.entropy());

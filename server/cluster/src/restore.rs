@@ -1,6 +1,7 @@
-//! The last part of a restore, once the node is unsealed: the state becomes that of a new cluster of this node alone.
+//! Last phase of a restore, once the node is unsealed: turns the state into a new cluster with this node as its only
+//! member.
 //!
-//! The node serves nothing until it is done. Every step can be repeated after a crash.
+//! The node serves no requests until this is done. Every step can be repeated after a crash.
 
 use std::cell::RefCell;
 
@@ -18,13 +19,13 @@ use keyward_peers::recovery::{Recovery, Restore};
 use keyward_peers::rows;
 use keyward_state::{Draft, seal};
 
-/// The format of the data from which on every node refuses revoked batch tokens.
+/// First data format in which every node rejects revoked batch tokens.
 const REVOKED_FORMAT: u32 = 4;
 
-/// Finishes the restore. `false`: call it again.
+/// Finishes the restore. Returns `false` if it must be called again.
 ///
 /// # Errors
-/// Something cannot be written.
+/// A write fails.
 pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> Result<bool, Refusal> {
     let app = &worker.app;
     // Batch tokens are dated in seconds: none may be issued in the second whose tokens are revoked.
@@ -46,7 +47,7 @@ pub async fn finish(worker: &Worker, recovery: &Recovery, restore: Restore) -> R
     Ok(true)
 }
 
-/// One command: the old members, their authority and their join tokens go, and the pause begins.
+/// In one command, removes the old members, their CA and their join tokens, and starts the pause.
 async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) -> Result<(), Refusal> {
     let (app, keys) = (&worker.app, worker.app.barrier.keyring()?);
     let mut seals = seal::records(worker.reader())?;
@@ -74,7 +75,7 @@ async fn renew_identity(worker: &Worker, recovery: &Recovery, restore: Restore) 
     worker.write(&facts(worker, EventKind::SysConfig, "cluster"), decide).await.map(drop)
 }
 
-/// Removes as many tokens as one command takes. Returns whether there were any.
+/// Removes as many tokens as fit in one command. Returns whether there were any.
 fn revoke_some(draft: &mut Draft<'_>) -> Result<bool, Refusal> {
     let (keys, mut left) = (draft.keys_below(Table::Tokens, &[], None, REAP_ROWS_MAX)?, REAP_ROWS_MAX);
     for key in &keys {

@@ -1,8 +1,8 @@
-//! A new node authority in the place of the old one, without a moment in which members do not know each other.
+//! Rotation of the node CA without interrupting trust between members.
 //!
-//! Three steps, each when all members have done the one before: the next authority is announced, and everybody trusts
-//! both; it signs from now on, and everybody gets a certificate of it; the old one is trusted no more. What members have
-//! done stands in their rows, so any leader goes on where another one stopped.
+//! There are three steps, and each starts once all members have completed the previous one. The next CA is announced
+//! and all members trust both. It then starts signing and all members get a certificate from it. Finally the old CA is
+//! no longer trusted. Progress is stored in the members' rows, so any leader can resume the rotation.
 
 use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
@@ -14,10 +14,10 @@ use keyward_peers::{authority, rows};
 use keyward_state::Draft;
 use rustls_pki_types::CertificateDer;
 
-/// Where a rotation stands.
+/// The phase of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// None is under way.
+    /// No rotation is in progress.
     Settled,
     /// Members begin to trust the next authority.
     Announced,
@@ -26,7 +26,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Where it stands by the authority's row.
+    /// Derives the phase from the CA's row.
     pub fn of(row: &AuthorityRow) -> Self {
         match (&row.next, &row.before) {
             (Some(_), _) => Self::Announced,
@@ -35,7 +35,7 @@ impl Phase {
         }
     }
 
-    /// Its name in answers.
+    /// The phase's name in API responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Settled => "settled",
@@ -45,23 +45,23 @@ impl Phase {
     }
 }
 
-/// Announces an authority that takes the place of the one there is.
+/// Announces the CA that will replace the current one.
 ///
 /// # Errors
-/// A rotation is under way, or there is no authority yet.
+/// A rotation is in progress, or there is no CA yet.
 pub fn announce(draft: &mut Draft<'_>, next: AuthorityRow) -> Result<(), Refusal> {
     let row = rows::draft_authority(draft)?
         .ok_or_else(|| Refusal::malformed("this node is alone: it gets an authority with the first join token"))?;
     if Phase::of(&row) != Phase::Settled {
-        return Err(Refusal::malformed("the node authority is being exchanged already"));
+        return Err(Refusal::malformed("the node authority is already being rotated"));
     }
     Ok(rows::put_authority(draft, &AuthorityRow { next: Some(Box::new(next)), ..row })?)
 }
 
-/// Takes the next step, if all members have done the one before. On the leader.
+/// On the leader, takes the next step if all members have completed the previous one.
 ///
 /// # Errors
-/// A row cannot be read, or nothing can be written.
+/// A row cannot be read, or the write fails.
 pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
     let barrier = &worker.app.barrier;
     if barrier.is_sealed() {
@@ -83,7 +83,7 @@ pub async fn advance(worker: &Worker) -> Result<(), Refusal> {
     };
     let (phase, _) = barrier.write(&worker.desk, facts.request, &|| intent.clone(), done).await?;
     if let Some(phase) = phase {
-        tracing::info!(phase = phase.name(), "the rotation of the node authority goes on");
+        tracing::info!(phase = phase.name(), "the node CA rotation advanced");
     }
     Ok(())
 }
@@ -107,7 +107,7 @@ fn certificate(row: &AuthorityRow) -> Result<CertificateDer<'static>, Refusal> {
     authority::certificate_of(row).map_err(|error| Refusal::internal(error.to_string()))
 }
 
-/// The authorities to trust by the rows, the one that signs first; `None` before there is one.
+/// Returns the CAs to trust according to the rows, the signing CA first. `None` if there is no CA yet.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -116,7 +116,7 @@ pub fn trusted(worker: &Worker) -> Result<Option<Vec<CertificateDer<'static>>>, 
     row.map(|row| authority::trusted(&row)).transpose().map_err(|error| Refusal::internal(error.to_string()))
 }
 
-/// Has this node trust whom the rows name. On every node; nothing happens if it does.
+/// Updates this node's trusted CAs to match the rows. Runs on every node.
 ///
 /// # Errors
 /// A row cannot be read, or the files cannot be written.
@@ -124,14 +124,14 @@ pub fn follow(worker: &Worker) -> Result<(), Refusal> {
     let cluster = &worker.app.cluster;
     let (Some(trust), Some(trusted)) = (cluster.trust(), trusted(worker)?) else { return Ok(()) };
     let is_same = trusted.len() == trust.trusted().len() && trusted.iter().all(|ca| trust.trusted().contains(ca));
-    // As long as its own certificate is of another one, it first needs a new one.
+    // If this node's certificate is from a CA outside that set, it must be renewed first.
     if is_same || !trusted.contains(&trust.issuer()) {
         return Ok(());
     }
     cluster.trust_in(&trusted).map_err(|error| Refusal::Unavailable(error.to_string().into()))
 }
 
-/// Whether the leader's rows do not say yet what this node trusts, or its certificate is not of the authority that signs.
+/// Whether this node's row does not yet list the CAs it trusts, or its certificate is not from the signing CA.
 pub fn is_behind(worker: &Worker) -> bool {
     let cluster = &worker.app.cluster;
     let Some(trust) = cluster.trust() else { return false };
@@ -140,12 +140,12 @@ pub fn is_behind(worker: &Worker) -> bool {
     !is_told(&row.trusts, &names_of(&trust.issuer(), trust.trusted())) || trusted.first() != Some(&trust.issuer())
 }
 
-/// Whether the row's `known` says what a node has: whose certificate first, and whom else it trusts, in whatever order.
+/// Whether the row's `known` list matches the node's own: the issuer first, then the other trusted CAs in any order.
 fn is_told(known: &[String], own: &[String]) -> bool {
     known.first() == own.first() && known.len() == own.len() && own.iter().all(|name| known.contains(name))
 }
 
-/// Whether this node's certificate is of an authority that is trusted no more: nobody will talk to it.
+/// Whether this node's certificate is from a CA that is no longer trusted, so that no member accepts it.
 pub fn is_left_behind(worker: &Worker) -> bool {
     let trust = worker.app.cluster.trust();
     let trusted = trusted(worker).ok().flatten();
@@ -166,17 +166,17 @@ mod tests {
     }
 
     #[test]
-    fn a_new_certificate_counts_when_the_node_that_has_it_says_so() {
+    fn new_certificate_counts_only_once_the_node_reports_it() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let has = names(&["new", "old"]);
-        assert!(!is_told(&names(&["old", "new"]), &has), "it was given, and may not have arrived");
+        assert!(!is_told(&names(&["old", "new"]), &has), "it was issued, but may not have arrived");
         assert!(is_told(&names(&["new", "old"]), &has));
         assert!(!is_told(&names(&["new"]), &has) && !is_told(&names(&["new", "old", "older"]), &has));
         assert!(is_told(&names(&["new", "b", "a"]), &names(&["new", "a", "b"])));
     }
 
     #[test]
-    fn no_step_is_taken_before_all_have_done_the_one_before() {
+    fn rotation_waits_for_all_members_at_each_step() {
         let entropy = SeededEntropy::new(1);
         let root = RootKey::generate(&entropy);
         let made = || Authority::generate(Id([1; 16]), 1_800_000_000).unwrap();
@@ -184,7 +184,7 @@ mod tests {
         let (old, new) = (made(), made());
         let name = |authority: &Authority| hex::encode(fingerprint(authority.certificate()));
         let (o, n) = (name(&old), name(&new));
-        assert!(step(row(&old), &[member(&[&o])]).unwrap().is_none(), "nothing was asked for");
+        assert!(step(row(&old), &[member(&[&o])]).unwrap().is_none(), "no rotation was requested");
         let announced = AuthorityRow { next: Some(Box::new(row(&new))), ..row(&old) };
         let (knows, not_yet, has) = (member(&[&o, &n]), member(&[&o]), member(&[&n, &o]));
         assert_eq!(Phase::of(&announced), Phase::Announced);

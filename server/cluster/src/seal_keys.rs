@@ -1,4 +1,4 @@
-//! What init, unseal, rekey and root generation share: the parameters that name seals and carry keys, and the proof of keys.
+//! Helpers shared by init, unseal, rekey and root generation: parsing of seal and key parameters, and key verification.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +9,7 @@ use keyward_model::SecretBytes;
 use keyward_state::seal::{OpenError, SealName, Seals};
 use serde_json::Value;
 
-/// Vault's words for keys that do not open a seal.
+/// Vault's error message for keys that do not open a seal.
 pub const WRONG: &str = "invalid key: failed to decrypt keys from storage: cipher: message authentication failed";
 
 /// The seal that a parameter names.
@@ -24,7 +24,7 @@ pub(super) fn given(context: &Context<'_>, seal: SealName) -> Result<SecretBytes
     parse(&text.ok_or_else(|| Refusal::malformed("'key' must be specified in request body as JSON"))?, seal)
 }
 
-/// A key of `seal`: a passphrase as it is, any other in hex or base64.
+/// Parses a key of `seal`: a passphrase verbatim, any other key from hex or base64.
 pub fn parse(text: &str, seal: SealName) -> Result<SecretBytes, Refusal> {
     if seal == SealName::Passphrase {
         return Ok(SecretBytes::new(text.as_bytes().to_vec()));
@@ -43,13 +43,14 @@ pub fn decoded(text: &str) -> Result<SecretBytes, Refusal> {
     bytes.map(SecretBytes::new).ok_or_else(|| Refusal::malformed("'key' must be a valid hex or base64 string"))
 }
 
-/// Puts new shares into an answer: in hex as `field`, and in base64.
+/// Adds new shares to a response: in hex as `field`, and in base64.
 pub fn disclose(body: &mut Value, field: &str, shares: &[SecretBytes]) {
     body[field] = shares.iter().map(|share| hex::encode(share.expose())).collect();
     body[format!("{field}_base64")] = shares.iter().map(|share| STANDARD.encode(share.expose())).collect();
 }
 
-/// The root key, or `None` if `keys` are not those of the seal. A passphrase takes long, so this runs beside the event loop.
+/// Returns the root key, or `None` if `keys` do not open the seal. Runs on a blocking thread, since passphrase
+/// derivation is slow.
 pub async fn unlock(seals: &Seals, name: SealName, keys: Vec<SecretBytes>) -> Result<Option<RootKey>, Refusal> {
     let seals = seals.clone();
     match blocking(move || seals.unlock(name, &keys)).await? {
@@ -60,19 +61,20 @@ pub async fn unlock(seals: &Seals, name: SealName, keys: Vec<SecretBytes>) -> Re
     }
 }
 
-/// Runs slow work beside the event loop.
+/// Runs slow work on a blocking thread.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Refusal::internal(format!("seal: {error}")))
 }
 
-/// Shares that can be made of one key.
+/// Maximum number of shares of one key.
 const SHARES_MAX: i64 = 255;
 
+/// Returns the error for an invalid number of shares or threshold.
 pub fn bad_shape(why: &str) -> Refusal {
     Refusal::malformed(format!("invalid seal configuration: {why}"))
 }
 
-/// Shares and threshold as asked for; `None` if neither was.
+/// Parses the requested number of shares and the threshold. Returns `None` if neither was given.
 pub fn shape(context: &Context<'_>, shares: &str, threshold: &str) -> Result<Option<(u8, u8)>, Refusal> {
     let pgp = context.params.strings(if shares == "secret_shares" { "pgp_keys" } else { "recovery_pgp_keys" })?;
     let (asked, needed) = (context.params.int(shares)?, context.params.int(threshold)?);

@@ -1,6 +1,7 @@
-//! A node that people unseal is unsealed by another member when its process starts, where both are configured to.
+//! Unsealing at startup, with a key file ([`automatic`]) or by a peer.
 //!
-//! [`giver`] is the side that is unsealed, [`asker`] the one that starts.
+//! A node that would otherwise need a manual unseal is unsealed by another member if both are configured for it.
+//! [`peer_client`] is the starting node's side, [`peer_server`] the unsealed member's.
 
 pub mod asker;
 

@@ -1,7 +1,8 @@
-//! `sys/mounts/<path>/migration`: the secrets of a mount that stand in another store come to stand here, and back.
+//! `sys/mounts/<path>/migration`: migrates a mount's secrets from an external store to local storage, and back.
 //!
-//! They are copied into rows below the mount, which nobody sees as long as the mount is of another kind. Then one command makes it a
-//! mount of KV version 2. Reading order: [`row`] (where it stands), [`work`] (who does it), [`pass`], [`secret`], [`switch`], `back`.
+//! Secrets are copied into rows under the mount, which stay invisible while the mount is of another kind. One command
+//! then turns it into a KV version 2 mount. `row` holds the progress, `workflow` runs the steps, `pass` and `secret`
+//! copy and verify, and `switch` and `back` change the mount's kind.
 
 mod back;
 mod pass;
@@ -31,7 +32,7 @@ pub use self::work::WORKFLOW;
 use crate::engines::kv2;
 use crate::store::SecretStore;
 
-/// Where it stands.
+/// Returns the status of a mount's migration.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -47,10 +48,10 @@ fn shown(mount: &Mount, migration: &Migration) -> Value {
     shown
 }
 
-/// Begins a step; the leader goes on with it, whoever waits.
+/// Starts a step. The leader continues it in the background, whether or not a client waits.
 ///
 /// # Errors
-/// There is no such step; it is not the turn of this one.
+/// The step is unknown or not allowed in the current state.
 pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<Answer, Refusal> {
     let step = context.params.string("step")?.unwrap_or_default();
     if step == "plan" {
@@ -96,30 +97,30 @@ pub async fn write(context: &Context<'_>, mount: &Arc<Mount>) -> Result<Answer, 
         .await
 }
 
-/// That the secrets of a mount stand in a store that they can be had from.
+/// Checks that a mount's secrets are in an external store that supports migration.
 fn check_store(mount: &Mount) -> Result<(), Refusal> {
     let place = quote(&mount.path);
     if mount.has_secrets() && mount.is_local() {
-        return Err(Refusal::malformed(format!("the secrets of {place} stand here already")));
+        return Err(Refusal::malformed(format!("the secrets of {place} are already stored locally")));
     }
     if !mount.has_uris() {
         return Err(Refusal::malformed(format!(
-            "the secrets of {place} have no versions; make it KV version 2 where it stands (`bao kv enable-versioning`), or copy them \
+            "the secrets of {place} have no versions; make it KV version 2 in its store (`bao kv enable-versioning`), or copy them \
              with `keyward kv copy`"
         )));
     }
     Ok(())
 }
 
-/// Whether it is the turn of this step.
+/// Checks that the step is allowed in the current state.
 fn check_turn(mount: &Mount, migration: &Migration, wanted: State) -> Result<(), Refusal> {
     let is_here = mount.kind == kv2::KIND;
     let why = match (wanted, migration.state) {
         (State::Returning | State::Finishing, _) if migration.before.is_none() => {
-            "the secrets of this mount did not come from another store, or there is no way back any more"
+            "the secrets of this mount did not come from another store, or switching back is no longer possible"
         }
         (State::Copying | State::Verifying | State::Switching | State::Cancelling, _) if is_here => {
-            "the secrets of this mount stand here; `back` takes them back to the store, `finish` gives that up"
+            "the secrets of this mount are stored locally; `back` returns them to the store, `finish` gives up that option"
         }
         (State::Cancelling, State::None) => "nothing was copied",
         (State::Verifying | State::Switching, State::None | State::Copying | State::Cancelling) => {
@@ -131,7 +132,7 @@ fn check_turn(mount: &Mount, migration: &Migration, wanted: State) -> Result<(),
     Err(Refusal::malformed(why))
 }
 
-/// Removes what is kept of a migration beside the secrets, as much as `left` and the command take. Whether that was all.
+/// Removes a migration's bookkeeping rows, as many as `left` and the command allow. Returns whether all were removed.
 ///
 /// # Errors
 /// A row cannot be read.

@@ -1,7 +1,7 @@
-//! Rewrap: after a rotation of the keyring, data keys and rows move to the newest epoch, a bounded piece at a time.
+//! Rewrap: after a keyring rotation, moves data keys and rows to the newest epoch in bounded batches.
 //!
-//! Only the wrapping of a data key is made anew; values are not touched. The job is driven by a timer of its worker and
-//! can stop anywhere: what is done is done, and the next pass starts where an old epoch is still in use.
+//! Data keys are rewrapped; values are not re-encrypted. The job runs on a timer and can be interrupted at any point.
+//! Completed work is preserved, and the next pass continues where an old epoch is still in use.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,10 +18,10 @@ use keyward_state::error::storage;
 
 use crate::store::SecretStore;
 
-/// Rows that one command seals anew at most; fewer where they are large.
+/// Maximum number of rows that one command re-encrypts. Fewer if they are large.
 pub const ROWS_PER_COMMAND: usize = 64;
 
-/// Where a pass over all rows stands. `None` for the table: nothing to do.
+/// The position of a pass over all rows. A `table` index past the last table means there is nothing to do.
 #[derive(Debug, Default)]
 pub struct Progress {
     table: usize,
@@ -45,10 +45,10 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
 }
 
 impl Progress {
-    /// Does a bounded piece of the pass. Whether there is more to do now.
+    /// Processes one batch. Returns whether there is more to do now.
     ///
     /// # Errors
-    /// Sealed, a row does not open, or nothing can be written.
+    /// The node is sealed, a row cannot be decrypted, or the write fails.
     pub async fn step(&mut self, worker: &Worker) -> Result<bool, Refusal> {
         let keys = worker.app.barrier.keyring()?;
         if self.epoch != keys.active_epoch() {
@@ -70,13 +70,13 @@ impl Progress {
         };
         let old: Vec<Vec<u8>> =
             rows.into_iter().filter(|row| row_epoch(&row.body) != Some(self.epoch)).map(|row| row.key).collect();
-        // Only what is done is passed: after a refusal the same rows are looked at again.
+        // Advance only past completed rows, so that the same rows are retried after an error.
         self.after = Some(reseal(worker, table, &old).await?.unwrap_or(last));
         Ok(true)
     }
 }
 
-/// Seals rows anew, as many as one command takes. The last of them, if that was not all.
+/// Re-encrypts as many rows as fit in one command. Returns the last key processed if some remain.
 async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Option<Vec<u8>>, Refusal> {
     if rows.is_empty() {
         return Ok(None);

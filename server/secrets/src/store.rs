@@ -42,6 +42,6 @@ pub use self::write::{Applied, ChangeError};
 /// The engine name of KV version 2 in the rows of mounts.
 pub const KV2: &str = "kv2";
 
-/// See the module. It has no state of its own: an authorization leads to the worker and the mount.
+/// Entry point of the secret store. It is stateless: an authorization provides the worker and the mount.
 #[derive(Debug)]
 pub struct SecretStore;

@@ -1,4 +1,5 @@
-//! The format of the data (`core::formats`) in the hands of operators: what is in use, what each member knows, and the switch.
+//! Operator endpoints for the data format (`core::formats`): the version in use, the version all members support, and
+//! the upgrade.
 
 use keyward_core::error::Refusal;
 use keyward_core::formats;
@@ -9,10 +10,10 @@ use keyward_peers::rows;
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-/// The format that is in use, and the newest one that every member knows.
+/// Returns the format in use and the newest format that every member supports.
 ///
 /// # Errors
-/// Sealed, or a row cannot be read.
+/// The node is sealed, or a row cannot be read.
 pub(super) fn told(worker: &Worker) -> Result<Value, Refusal> {
     let rows = rows::nodes(worker.reader())?;
     let others = rows.iter().filter(|(number, _)| *number != worker.app.cluster.number());
@@ -20,7 +21,7 @@ pub(super) fn told(worker: &Worker) -> Result<Value, Refusal> {
     Ok(json!({ "in_use": worker.tables()?.format, "known_by_all": known }))
 }
 
-/// Puts the newest format in use that this node knows, before a feature needs it.
+/// Upgrades to the newest format this node supports, before any feature requires it.
 ///
 /// # Errors
 /// [`formats::demand`].

@@ -1,4 +1,4 @@
-//! `sys/storage/raft`: the members as Vault's tools and dashboards read them.
+//! `sys/storage/raft`: cluster membership in the format that Vault's tools and dashboards expect.
 
 use keyward_raft::{Candidacy, Member, Role};
 use keyward_wire::answer::Answer;
@@ -18,7 +18,7 @@ use crate::members::SILENT_MS;
 use crate::members::keeps_up;
 use keyward_peers::rows;
 
-/// The family.
+/// The `sys/storage/raft` endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.raft.configuration", at: "storage/raft/configuration", act: Act::Now(configuration), ..READ },
     Endpoint {
@@ -43,7 +43,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint = Endpoint { runs: Runs::LeaderKnowsMost, told: Told::system("cluster member"), ..Endpoint::READ };
 
-/// The members, each under its name, or under its number where the name is missing or not unique.
+/// Returns the members by name, or by Raft id where the name is missing or not unique.
 fn named(context: &Context<'_>) -> Result<Vec<(String, Member)>, Refusal> {
     let (app, rows) = (&context.worker.app, rows::nodes(context.reader())?);
     let name = |node: u64| match rows.iter().find(|(number, _)| *number == node) {
@@ -109,7 +109,7 @@ async fn state(context: &Context<'_>) -> Result<Answer, Refusal> {
     })))
 }
 
-/// When a learner gets its vote. Members are never removed for silence.
+/// Reports the thresholds for promoting a learner. Unreachable members are never removed automatically.
 fn thresholds(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(Answer::data(&json!({
         "cleanup_dead_servers": false,

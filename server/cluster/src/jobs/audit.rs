@@ -1,4 +1,4 @@
-//! Keeps the audit up: writes what waits for the file, closes checkpoints, and gives the head of the stream to the leader.
+//! Audit job: writes pending records to the file, writes checkpoints, and submits the head of the stream to the leader.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use crate::heads;
 pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
     let mut given = heads::Progress::default();
     repeat(worker, stop, "audit", (On::EveryNode, EVERY), async |worker| {
-        // Refused writes only look: each of them would try all that waits.
+        // Rejected writes only check the backlog. Otherwise each of them would retry all pending records.
         worker.app.catch_up_audit();
         if let Err(error) = worker.app.journal().checkpoint(worker.app.barrier.now()) {
             tracing::warn!(error = %error, "the audit checkpoint is late");

@@ -1,16 +1,16 @@
-//! Renews the certificate of the API where it is from the local authority.
+//! Renews the API certificate if the local CA issued it.
 
 use std::rc::Rc;
 
 use keyward_core::runtime::job::{EVERY, On, Stop, repeat};
 use keyward_core::runtime::worker::Worker;
 
-/// How often it is looked at, in seconds.
+/// Interval between checks, in seconds.
 const LOOK_EVERY_S: i64 = 86_400;
 
 /// Runs on every node.
 pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
-    let mut seen_s = worker.app.barrier.now().seconds(); // the start saw to it
+    let mut seen_s = worker.app.barrier.now().seconds(); // checked at startup
     repeat(worker, stop, "certificate", (On::EveryNode, EVERY), async |worker| {
         let now_s = worker.app.barrier.now().seconds();
         let Some(tls) = worker.app.tls.as_ref().filter(|_| is_time(seen_s, now_s)) else { return Ok(()) };
@@ -18,14 +18,14 @@ pub(super) async fn run(worker: Rc<Worker>, stop: Stop) {
         match tls.renew_if_due(now_s) {
             Ok(true) => tracing::info!("the certificate was renewed"),
             Ok(false) => {}
-            Err(error) => tracing::error!(error = %error, "the certificate could not be renewed; tried again in a day"),
+            Err(error) => tracing::error!(error = %error, "the certificate could not be renewed; retrying in a day"),
         }
         Ok(())
     })
     .await;
 }
 
-/// Also when the clock went back: a certificate that was issued while it was ahead is not valid yet.
+/// Whether a check is due. Also true if the clock went back: a certificate issued while it was ahead is not valid yet.
 fn is_time(seen_s: i64, now_s: i64) -> bool {
     !(0..LOOK_EVERY_S).contains(&(now_s - seen_s))
 }

@@ -1,4 +1,4 @@
-//! Rotates the keyring when its settings say so. What was sealed before is wrapped anew by the rewrap job.
+//! Rotates the keyring as configured. The rewrap job then rewraps existing data.
 
 use std::cell::RefCell;
 
@@ -8,10 +8,10 @@ use keyward_core::runtime::keyring::{Rotated, Settings};
 use keyward_core::runtime::worker::Worker;
 use keyward_model::event::EventKind;
 
-/// Begins a new epoch where one is due, and says whether it did.
+/// Starts a new epoch if one is due. Returns whether it did.
 ///
 /// # Errors
-/// No audit record can be written, a row cannot be read, or nothing can be written.
+/// The audit record cannot be written, a row cannot be read, or the write fails.
 pub async fn turn(worker: &Worker) -> Result<bool, Refusal> {
     let app = &worker.app;
     let is_due = || {
@@ -23,13 +23,13 @@ pub async fn turn(worker: &Worker) -> Result<bool, Refusal> {
     }
     let _turn = app.rotating.lock().await;
     if !is_due()? {
-        return Ok(false); // somebody did it meanwhile
+        return Ok(false); // rotated while waiting for the lock
     }
     let rotated = Rotated::of(app)?;
     let mut facts = Facts::of_server(&app.barrier);
     facts.set(EventKind::SysConfig, "administer", "system");
     facts.object = Some("keyring rotation");
     worker.write(&RefCell::new(facts), |draft| rotated.put(app, draft)).await?;
-    tracing::info!("the keyring was rotated, as its settings say");
+    tracing::info!("the keyring was rotated automatically");
     Ok(true)
 }

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 use crate::key_files;
 use crate::rekey::state::Rekeying;
 
-/// How long previous shares are kept. Only time in which this node leads unsealed counts: the operator needs it to repeat the
-/// rekey.
+/// How long previous shares are retained. Only time as the unsealed leader counts, since the operator needs that time
+/// to repeat the rekey.
 const PREVIOUS_KEPT: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 struct Memory {
-    /// The wrapped root key of the previous shares, and since when this node has led with it.
+    /// The wrapped root key of the previous shares, and since when this node has been leader with it.
     previous: Option<(String, Instant)>,
     /// Why the last enrolment failed. Each cause is logged once.
     failure: Option<Refusal>,
@@ -74,7 +74,8 @@ async fn turn(worker: &Worker, memory: &mut Memory) -> Result<(), Refusal> {
     worker.write(&key_files::facts(worker, "seal").into(), decide).await.map(drop)
 }
 
-/// Whether previous shares end now. They outlast a rekey that they authorised: until it is verified, nobody may have other keys.
+/// Whether the previous shares expire now. They outlast a rekey that they authorised, because until it is verified they
+/// may be the only keys anyone holds.
 fn previous_ends(kept: Duration, authorised_by: Option<SealName>) -> bool {
     kept >= PREVIOUS_KEPT && authorised_by != Some(SealName::Previous)
 }

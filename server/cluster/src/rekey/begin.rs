@@ -1,4 +1,4 @@
-//! The first step of a rekey: the request is checked in full before anybody enters a key.
+//! First step of a rekey: validates the whole request before any key is entered.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use keyward_state::seal::{Change, NewSeal, SealName, SealRecord, Seals};
 use crate::rekey::state::Rekey;
 use crate::seal_keys;
 
-/// The format of the data from which on an installation can have any combination of seals.
+/// First data format that allows any combination of seals.
 const FORMAT: u32 = 4;
 
-/// The rekey that the parameters ask for. `recovery`: the route is one for recovery shares.
+/// Builds the rekey that the parameters request. `recovery` is whether the route is for recovery shares.
 pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) -> Result<Rekey, Refusal> {
     let barrier = &context.worker.app.barrier;
     let term = barrier.node().settled_term();
@@ -27,7 +27,7 @@ pub(super) async fn begin(context: &Context<'_>, seals: &Seals, recovery: bool) 
     let change = Change { set, remove, with, node: node(context, set, &members)?, verified };
     seals.check(&change, &members.iter().map(|(id, _)| *id).collect::<Vec<_>>())?;
     let record = if set == Some(SealName::Passphrase) { Some(passphrase(context).await?) } else { None };
-    // Older releases read new shares or a new passphrase of a seal that exists, and no other change.
+    // Older releases can read new shares or a new passphrase for an existing seal, but no other change.
     if remove.is_some() || set.is_some_and(|name| name == SealName::KeyFile || !seals.has(name)) {
         context.write_piece(|draft| formats::demand(draft, FORMAT)).await?;
     }
@@ -91,7 +91,7 @@ async fn passphrase(context: &Context<'_>) -> Result<SealRecord, Refusal> {
     let text = text.ok_or_else(|| Refusal::malformed("the new `passphrase` must be given"))?;
     if text.trim() != text || text.contains(['\r', '\n']) {
         return Err(Refusal::malformed(
-            "the passphrase must be one line without blanks at its ends, or it could not be entered at a prompt",
+            "the passphrase must be one line without leading or trailing whitespace, or it could not be entered at a prompt",
         ));
     }
     let seal = NewSeal::Passphrase(SecretBytes::new(text.as_bytes().to_vec()));

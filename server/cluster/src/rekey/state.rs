@@ -10,16 +10,16 @@ use tokio::sync::{Mutex, MutexGuard};
 /// Seconds after which an unfinished rekey is dropped, with the shares given to it.
 const LIFETIME_S: i64 = 24 * 3600;
 
-/// The place of the one rekey that can be in progress.
+/// Holds the single rekey that can be in progress.
 #[derive(Debug, Default)]
 pub struct Rekeying(Mutex<Option<Rekey>>);
 
 /// A rekey in progress.
 #[derive(Debug)]
 pub struct Rekey {
-    /// What it changes.
+    /// The requested change.
     pub change: Change,
-    /// Holders of the present keys name the rekey by this.
+    /// Identifies the rekey to holders of the current keys.
     pub nonce: String,
     /// Number and threshold of the new shares, if it makes any.
     pub shape: Option<(u8, u8)>,
@@ -27,16 +27,16 @@ pub struct Rekey {
     pub record: Option<SealRecord>,
     /// The nonce of the verification, once new shares were handed out.
     pub verification: Option<String>,
-    /// The keys given in the present phase.
+    /// The keys submitted in the current phase.
     pub keys: Vec<SecretBytes>,
-    /// When it began.
+    /// When the rekey started.
     pub begun: Timestamp,
     /// The Raft term in which it began. In a later one, another leader may have changed the seals.
     pub term: Option<u64>,
 }
 
 impl Rekeying {
-    /// The rekey in progress, for one step at a time. One that is out of date is dropped first.
+    /// Locks the rekey in progress for one step. A stale rekey is dropped first.
     pub async fn lock(&self, barrier: &Barrier) -> MutexGuard<'_, Option<Rekey>> {
         let mut current = self.0.lock().await;
         current.take_if(|rekey| {

@@ -1,4 +1,4 @@
-//! The steps of a rekey that take keys: present ones to authorise it, then new shares to verify them.
+//! The rekey steps that accept keys: current keys to authorise the rekey, then new shares to verify them.
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -13,7 +13,7 @@ use crate::ceremony::{Generating, holds};
 use crate::rekey::state::Rekey;
 use crate::{key_files, seal_keys};
 
-/// Takes a key of the authorising seal. The last one gives the answer with the new shares.
+/// Accepts a key of the authorising seal. Once the threshold is reached, returns the response with the new shares.
 pub(super) async fn authorise(
     context: &Context<'_>,
     seals: &Seals,
@@ -57,7 +57,7 @@ pub(super) async fn authorise(
     Ok(Some(told))
 }
 
-/// Reads or restarts the verification, or takes a new share. The last one puts the change into effect.
+/// Reads or restarts the verification, or accepts a new share. The last share commits the change.
 pub(super) async fn verify(context: &Context<'_>, current: &mut Option<Rekey>) -> Result<Value, Refusal> {
     let rekey = current.as_mut().ok_or_else(|| Refusal::malformed("no rekey configuration found"))?;
     let (shares, threshold) = rekey.shape.unwrap_or_default();
@@ -89,7 +89,7 @@ pub(super) async fn verify(context: &Context<'_>, current: &mut Option<Rekey>) -
     }))
 }
 
-/// Adds the request's key to the present phase. At the threshold all keys are taken out.
+/// Adds the request's key to the current phase. Returns all keys once the threshold is reached.
 fn collect(
     context: &Context<'_>,
     rekey: &mut Rekey,

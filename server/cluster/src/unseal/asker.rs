@@ -1,8 +1,8 @@
-//! The sealed side: from the start of its process on, a node that people unseal asks the other members, where it was told to,
-//! until it is unsealed.
+//! Client side of peer unseal: from startup, a manually unsealed node that is configured for it requests the root key
+//! from other members until it is unsealed.
 //!
-//! Whoever was sealed by hand does not ask ([`keyward_peers::unseal::hold`]). What another member gives is treated like what people give: it
-//! has to open the keyring, and the rows have to add up to what was signed.
+//! A node that an operator sealed makes no requests ([`keyward_peers::unseal::hold`]). A key from a member is verified
+//! like one from an operator: it must open the keyring, and the rows must match what was signed.
 
 use std::io;
 use std::rc::Rc;
@@ -28,20 +28,21 @@ use tokio::sync::watch;
 
 use crate::ceremony::Unsealing;
 
-/// Pause before the members are asked for the first time, and as long as there is nobody to ask.
+/// Delay before the first request, and between attempts while no member can be queried.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause after nobody gave anything; each is twice the one before. Each no is a record of somebody's.
+/// Upper bound of the retry delay, which doubles after each failure. Each denial writes an audit record on another
+/// node.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Why the node is still sealed.
 enum NotYet {
-    /// It has not come so far that it could ask.
+    /// The node is not ready to make a request.
     Early,
-    /// Nobody gave it anything, or what was given did not help.
+    /// No member provided a key, or the key did not unseal the node.
     Refused(String),
 }
 
-/// Asks until the node is unsealed, by whomever, or the server stops.
+/// Requests the root key until the node is unsealed by any means, or the server stops.
 pub async fn run(worker: Rc<Worker>, stop: watch::Receiver<bool>) {
     ask_on(&worker, stop).await;
     worker.app.cluster.done_asking.store(true, Ordering::Release);
@@ -59,7 +60,7 @@ async fn ask_on(worker: &Worker, mut stop: watch::Receiver<bool>) {
             Err(NotYet::Early) => pause = PAUSE,
             Err(NotYet::Refused(why)) => {
                 if why != last {
-                    tracing::warn!(reason = %why, "no member unsealed this node yet; it asks again");
+                    tracing::warn!(reason = %why, "no member unsealed this node yet; retrying");
                 }
                 (pause, last) = ((pause * 2).min(PAUSE_MAX), why);
             }
@@ -67,12 +68,12 @@ async fn ask_on(worker: &Worker, mut stop: watch::Receiver<bool>) {
     }
 }
 
-/// Whether this node asks others to unseal it, or is about to.
+/// Whether this node is requesting a peer unseal, or is about to.
 pub fn asks(worker: &Worker) -> bool {
     !worker.app.cluster.done_asking.load(Ordering::Acquire) && may_ask(worker)
 }
 
-/// Whether this node is sealed, was told to ask, and has whom to ask: if not now, then after its next start.
+/// Whether this node is sealed, has peer unseal enabled, and has peers to query, now or after its next start.
 pub fn may_ask(worker: &Worker) -> bool {
     let app = &worker.app;
     app.config.seal.peer_unseal
@@ -82,12 +83,12 @@ pub fn may_ask(worker: &Worker) -> bool {
         && !seal::opens_itself(worker.reader(), app.cluster.node()).unwrap_or(false)
 }
 
-/// Asks the members in turn, the leader first: it is not sealed.
+/// Tries the members in turn. The leader comes first, since it is never sealed.
 async fn ask_all(worker: &Worker) -> Result<(), NotYet> {
     let app = &worker.app;
     let node = app.barrier.node();
     let leader = node.leadership().borrow().leader;
-    // Its certificate has to be that of this start, and its state the one that the others have.
+    // The node needs the certificate of this start and an up-to-date state.
     if leader.is_none() || !app.cluster.has_incarnation() || node.read_point().await.is_err() {
         return Err(NotYet::Early);
     }
@@ -108,10 +109,10 @@ async fn ask_all(worker: &Worker) -> Result<(), NotYet> {
     Err(NotYet::Refused(said.join("; ")))
 }
 
-/// Asks one member, on behalf of the one that `trust` is of.
+/// Requests the root key from one member, as the node that `trust` belongs to.
 ///
 /// # Errors
-/// It cannot be reached, says no, or what it gives is not for this node and this state.
+/// The member is unreachable or denies the request, or its response is not bound to this node and this state.
 pub async fn ask(trust: &Trust, member: &Member, domain: Id, generation: Generation) -> io::Result<RootKey> {
     let recipient = Recipient::draw().map_err(io::Error::other)?;
     let held = trust.held();
@@ -119,7 +120,7 @@ pub async fn ask(trust: &Trust, member: &Member, domain: Id, generation: Generat
     let tls = stream.get_ref().1;
     let session = tls.export_keying_material([0; 32], EXPORTER, None).map_err(io::Error::other)?;
     let shown = tls.peer_certificates().and_then(<[_]>::first).zip(held.certified.cert.first());
-    let (theirs, own) = shown.ok_or_else(|| io::Error::other("no certificate was shown"))?;
+    let (theirs, own) = shown.ok_or_else(|| io::Error::other("no certificate was presented"))?;
     let bond = Bond {
         cluster: trust.cluster(),
         domain,
@@ -137,16 +138,16 @@ pub async fn ask(trust: &Trust, member: &Member, domain: Id, generation: Generat
     recipient.open(&envelope, &bond).map_err(io::Error::other)
 }
 
-/// Unseals with the root key that the member `giver` gave. Unless people were faster.
+/// Unseals with the root key from the member `provider`, unless an operator has unsealed the node first.
 async fn unseal(worker: &Worker, giver: u64, root: RootKey) -> Result<(), String> {
     let app = &worker.app;
-    // As when people unseal: one at a time, and keys in place are never overwritten.
+    // As with a manual unseal: one at a time, and loaded keys are never overwritten.
     let _turn = app.rotating.lock().await;
     if !app.barrier.is_sealed() || app.cluster.hold.is_set() {
         return Ok(());
     }
     let store = app.store.clone();
-    // Reads every row once, hence not on this thread.
+    // This reads every row, so it runs on a blocking thread.
     let opening = tokio::task::spawn_blocking(move || {
         let reader = store.reader().map_err(|_| OpenError::Unreadable)?;
         seal::open_with(&reader, root)
@@ -156,7 +157,7 @@ async fn unseal(worker: &Worker, giver: u64, root: RootKey) -> Result<(), String
     facts.set(EventKind::SysUnseal, "administer", "system");
     facts.member = rows::node(worker.reader(), giver).ok().flatten().map(|row| row.node);
     let recorded = worker.record(&facts, EventOutcome::Success, None).await;
-    recorded.map_err(|_| "that this node is unsealed cannot be recorded".to_owned())?;
+    recorded.map_err(|_| "the audit record of the unseal cannot be written".to_owned())?;
     app.barrier.unseal(opened, &app.store).map_err(|refusal| format!("{refusal:?}"))?;
     app.state::<Unsealing>().reset();
     app.cluster.nudge();

@@ -1,4 +1,4 @@
-//! The key file: a key for the seal, read at start or drawn where there is none yet.
+//! Automatic unseal with the node's key file at startup.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use keyward_state::seal::{self, OpenError, Seals};
 use keyward_state::{Barrier, StateError};
 use keyward_storage::{Store, StoreError};
 
-/// What opens a node whose key file is lost.
+/// Hint that lists the ways to unseal a node whose key file is lost.
 const OTHER_KEYS: &str =
     "another seal's keys, another member's key file, or the recovery shares: keyward operator unseal";
 
@@ -42,7 +42,7 @@ impl From<StateError> for UnsealError {
 /// Opens the keyring with this node's key file, if the installation is sealed by it.
 ///
 /// # Errors
-/// The file is missing, or does not open what it should.
+/// The file is missing or holds the wrong key.
 pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, node: Id) -> Result<(), UnsealError> {
     let reader = store.reader()?;
     let records = seal::records(&reader)?;
@@ -85,7 +85,7 @@ pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, nod
     let opened = opened.map_err(|error| {
         let mut text = format!("{}: {error}", path.display());
         if matches!(error, OpenError::Seal(CryptoError::WrongKey)) {
-            text += "\nput the key file of this data folder there, or set seal.key_file to where it is";
+            text += "\nput the key file of this data directory there, or set seal.key_file to where it is";
             if has_other {
                 text += &format!("; if it is lost, move this one away, start again, and give {OTHER_KEYS}");
             }
@@ -95,7 +95,7 @@ pub fn unseal_by_key_file(config: &Config, store: &Store, barrier: &Barrier, nod
     Ok(barrier.unseal(opened, store)?)
 }
 
-/// The kind of seal that the installation in a data folder has, whose server is stopped; `None` where there is none yet.
+/// Returns the seal kind of the installation in a stopped server's data directory, or `None` if it is not initialised.
 ///
 /// # Errors
 /// The state database cannot be read.

@@ -1,8 +1,8 @@
-//! The unsealed side: gives the root key to a member that people would have to unseal, where this node was told that it may.
+//! Server side of peer unseal: if configured, sends the root key to a member that would otherwise need a manual unseal.
 //!
-//! In this order: how often this member asked; with the newest state there is, whether it still is a member; whether this
-//! node may; whether it is the member's last start, and has the same seals. Then the record, durable, and only then the
-//! envelope.
+//! The checks run in this order: the member's rate limit; its membership, against up-to-date state; this node's
+//! configuration; that this is the member's latest start and it has the same seals. The envelope is sent only after the
+//! audit record is durable.
 
 use std::io;
 use std::time::Duration;
@@ -22,9 +22,9 @@ use keyward_peers::{certificate, rows, wire};
 use keyward_state::{StateError, seal};
 use rustls_pki_types::CertificateDer;
 
-/// Time for the question to arrive.
+/// Time allowed for the request to arrive.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Who asks, in which session.
+/// The requesting member and its TLS session.
 struct Asker {
     number: u64,
     incarnation: u64,
@@ -32,11 +32,11 @@ struct Asker {
     session: [u8; 32],
 }
 
-/// Why it gets nothing.
+/// The reason a request is rejected.
 enum No {
-    /// It may never, or not as it is: recorded.
+    /// The request is not permitted. This is audited.
     Denied(&'static str),
-    /// Not now.
+    /// A temporary failure.
     Later(&'static str),
 }
 
@@ -51,11 +51,11 @@ impl From<Refusal> for No {
         if let Refusal::Internal(detail) | Refusal::Integrity(detail) = refusal {
             tracing::error!(detail = %detail, "the root key could not be given to a member");
         }
-        Self::Later("this node cannot tell at the moment; its log says why")
+        Self::Later("this node cannot process the request now; see its log")
     }
 }
 
-/// Answers one question, and closes.
+/// Handles one request and closes the connection.
 pub async fn serve(worker: &Worker, connection: MemberConnection) {
     let MemberConnection { peer, source, mut stream, seat } = connection;
     let asked = tokio::time::timeout(QUESTION_TIMEOUT, wire::receive(&mut stream)).await;
@@ -65,7 +65,7 @@ pub async fn serve(worker: &Worker, connection: MemberConnection) {
     let asker = Asker::of(peer, tls.peer_certificates(), session.ok());
     let Some((question, asker)) = asked.ok().zip(asker) else {
         worker.app.cluster.note_closed();
-        return tracing::debug!(source = %source, "a member asked to be unsealed, and not as members do it");
+        return tracing::debug!(source = %source, "received a malformed unseal request from a member");
     };
     let mut facts = Facts::of_server(&worker.app.barrier);
     facts.source = Some(source);
@@ -85,9 +85,9 @@ pub async fn serve(worker: &Worker, connection: MemberConnection) {
         Ok(message) => match wire::send(&mut stream, &message).await {
             Ok(()) if is_given => tracing::info!(node = format!("{peer:016x}"), "a member was given the root key"),
             Ok(()) => {}
-            Err(error) => tracing::warn!(source = %source, error = %error, "a member did not take the answer"),
+            Err(error) => tracing::warn!(source = %source, error = %error, "failed to send the unseal response"),
         },
-        Err(error) => tracing::error!(error = %error, "the answer to a member is too long"),
+        Err(error) => tracing::error!(error = %error, "the unseal response is too long"),
     }
     drop(tokio::io::AsyncWriteExt::shutdown(&mut stream).await);
     drop(seat);
@@ -102,21 +102,21 @@ impl Asker {
     }
 }
 
-/// The envelope for whoever asks, once it is recorded that it gets it.
+/// Checks the request, writes the audit record, and returns the envelope.
 async fn give(worker: &Worker, asker: &Asker, question: &Question, facts: &mut Facts) -> Result<Envelope, No> {
     let app = &worker.app;
     if !app.cluster.turns.take(asker.number, app.barrier.now().seconds()) {
-        return Err(No::Later("this member asked too often; wait a minute"));
+        return Err(No::Later("too many requests from this member; wait a minute"));
     }
-    // Whoever was removed a moment ago is gone for this node, too.
-    app.barrier.node().read_point().await.map_err(|_| No::Later("this node does not know the newest state"))?;
+    // Ensures that a member removed a moment ago is seen as removed here too.
+    app.barrier.node().read_point().await.map_err(|_| No::Later("this node does not have up-to-date state"))?;
     let reader = worker.reader();
     let Some(row) = rows::node(reader, asker.number)? else {
         return Err(No::Denied("this node is not a member (any more)"));
     };
     facts.member = Some(row.node);
     if !app.config.seal.peer_unseal {
-        return Err(No::Denied("seal.peer_unseal is not switched on here"));
+        return Err(No::Denied("seal.peer_unseal is not enabled here"));
     }
     if row.incarnation != asker.incarnation {
         return Err(No::Denied("a later start of this node is known"));
@@ -128,7 +128,7 @@ async fn give(worker: &Worker, asker: &Asker, question: &Question, facts: &mut F
     let installation = seal::installation(reader)?.ok_or(No::Later("there is no installation yet"))?;
     let generation = seal::generation(reader)?.filter(|generation| *generation == question.generation);
     let generation = generation.ok_or(No::Later("the seals or the keyring were changed meanwhile"))?;
-    let key = STANDARD.decode(&question.key).map_err(|_| No::Denied("the question is not well formed"))?;
+    let key = STANDARD.decode(&question.key).map_err(|_| No::Denied("the request is not well formed"))?;
     let trust = app.cluster.trust().ok_or(No::Later("this node is alone"))?;
     let held = trust.held();
     let own = held.certified.cert.first().ok_or(No::Later("this node has no certificate"))?;
@@ -141,8 +141,8 @@ async fn give(worker: &Worker, asker: &Asker, question: &Question, facts: &mut F
         session: asker.session,
     };
     let envelope =
-        envelope::seal(&keys.root, &key, &bond).map_err(|_| No::Denied("the question is not well formed"))?;
+        envelope::seal(&keys.root, &key, &bond).map_err(|_| No::Denied("the request is not well formed"))?;
     let recorded = worker.record(facts, EventOutcome::Success, None).await;
-    recorded.map_err(|_| No::Later("what this node gives cannot be recorded"))?;
+    recorded.map_err(|_| No::Later("this node cannot write the audit record"))?;
     Ok(envelope)
 }

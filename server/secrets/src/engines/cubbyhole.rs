@@ -1,4 +1,4 @@
-//! Cubbyhole: entries that only the token that wrote them can see, and that go with it.
+//! Cubbyhole: entries that are visible only to the token that wrote them and are deleted with it.
 
 use keyward_core::authorization::secret::{Change, Read};
 use keyward_core::error::Refusal;
@@ -19,7 +19,7 @@ pub static ENGINE: Engine =
     Engine { kind: "cubbyhole", stands: Stands::Fixed("cubbyhole/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
 const ENDPOINTS: &[Endpoint] = &[
-    // As old clients unwrap: it takes the answer out.
+    // Legacy unwrapping: reading this path consumes the wrapped response.
     Endpoint {
         name: "cubbyhole.unwrap",
         at: "response",
@@ -84,7 +84,7 @@ async fn response(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
 async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     check_token(context)?;
     match context.authorization::<Change>() {
-        // Vault words these as errors of the handler.
+        // Vault reports these as handler errors.
         Err(Refusal::Malformed(why)) => Err(Refusal::MalformedList(why)),
         Ok(_) if path.is_empty() => Err(Refusal::MalformedList("missing path".into())),
         authorization => kv2::apply(context, &authorization?).await,

@@ -1,5 +1,5 @@
-//! Mounts whose secrets stand in another store, with the paths that Vault's clients know. Who keeps the secrets is asked by what
-//! every provider knows ([`Provider`](keyward_core::pipeline::provider::Provider)); nothing of them is kept here.
+//! Mounts backed by an external store, served at the paths that Vault clients use. Requests go through the
+//! [`Provider`](keyward_core::pipeline::provider::Provider) trait, and no secrets are stored locally.
 
 pub mod kv1;
 
@@ -17,7 +17,7 @@ use keyward_wire::answer::Answer;
 
 pub use self::remote::keep_sessions;
 
-/// Engines in OpenBao, KV version 2 and 1.
+/// KV version 2 in OpenBao.
 pub static OPENBAO: Engine = Engine {
     kind: "openbao",
     endpoints: &[kv2::ENDPOINTS],
@@ -26,15 +26,15 @@ pub static OPENBAO: Engine = Engine {
     elsewhere: Some(&remote::OPENBAO),
     ..Engine::SECRETS
 };
-/// The same of version 1, whose secrets have no URIs.
+/// KV version 1 in OpenBao. Its secrets have no URIs.
 pub static OPENBAO_KV1: Engine =
     Engine { kind: "openbao-kv1", endpoints: &[kv1::ENDPOINTS], elsewhere: Some(&remote::OPENBAO), ..Engine::SECRETS };
-/// Engines in HashiCorp Vault.
+/// KV version 2 in HashiCorp Vault.
 pub static HASHICORP: Engine = Engine { kind: "hashicorp", elsewhere: Some(&remote::HASHICORP), ..OPENBAO };
-/// The same of version 1.
+/// KV version 1 in HashiCorp Vault.
 pub static HASHICORP_KV1: Engine = Engine { kind: "hashicorp-kv1", elsewhere: Some(&remote::HASHICORP), ..OPENBAO_KV1 };
 
-/// The answer to a change, with what the store warns of.
+/// Builds the response to a change, including the store's warnings.
 fn told(changed: Changed) -> Answer {
     let Changed { shown, warnings, .. } = changed;
     let Some(shown) = shown else { return Answer::warned(warnings) };
@@ -43,7 +43,7 @@ fn told(changed: Changed) -> Answer {
     answer
 }
 
-/// What a provider says of a version that is gone.
+/// Returns the provider's metadata for a deleted or destroyed version, if that is the error.
 fn gone(refusal: &Refusal) -> Option<&str> {
     match refusal {
         Refusal::Store(fault) => match &**fault {

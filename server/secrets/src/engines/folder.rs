@@ -1,5 +1,5 @@
-//! Mounts whose secrets are files of this machine: a YAML file for development, or a folder of files. They are read as the first
-//! version of a secret, and changed by whoever changes the files.
+//! Mounts backed by local files: a YAML file for development, or a directory of files. Each secret is read as version 1
+//! and can only be changed by editing the files.
 
 use std::future::ready;
 use std::path::{Component, Path, PathBuf};
@@ -35,7 +35,7 @@ pub static YAML: Engine = Engine {
     elsewhere: Some(&YAML_FILE),
     ..Engine::SECRETS
 };
-/// A folder with a file for each secret.
+/// A directory with one file per secret.
 pub static FILE: Engine = Engine { kind: "file", provider: Some(FOLDER.provider), elsewhere: Some(&FOLDER), ..YAML };
 
 static YAML_FILE: Elsewhere = Elsewhere {
@@ -53,7 +53,7 @@ static FOLDER: Elsewhere = Elsewhere {
     show: |context, mount| Box::pin(show(Kind::File, context, mount)),
 };
 
-/// What the files are.
+/// The kind of file-backed mount.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Yaml,
@@ -61,7 +61,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// The folder below which they must lie, on this node.
+    /// Returns the configured base directory on this node.
     fn folder(self, config: &Enforcement) -> Result<&Path, Refusal> {
         let (folder, unset) = match self {
             Self::Yaml if config.strict => return Err(Refusal::Problem(Problem::PROVIDER_DISABLED)),
@@ -72,7 +72,7 @@ impl Kind {
     }
 }
 
-/// What is kept of a mount: where its files are, below the folder that the configuration names.
+/// The stored settings of a mount: the path of its files, relative to the configured directory.
 #[derive(Serialize, Deserialize)]
 struct Settings {
     path: String,
@@ -163,14 +163,14 @@ impl Provider for Reading {
 
 const READ_ONLY: Fault = Fault::Unsupported("these secrets are files; change them there");
 
-/// Finds out whether there are secrets where the request says.
+/// Validates the settings in a request by checking that the files can be read.
 async fn settle(kind: Kind, context: &Context<'_>, store: &str) -> Result<Settled, Refusal> {
     let folder = kind.folder(&context.worker.app.config.enforcement).map_err(|refusal| match (refusal, kind) {
         (Refusal::Store(_), Kind::Yaml) => Refusal::malformed(
-            "YAML files can be used once `enforcement.yaml_vault_path` in the configuration of each node names their folder",
+            "YAML files can be used once `enforcement.yaml_vault_path` in the configuration of each node names their directory",
         ),
         (Refusal::Store(_), Kind::File) => Refusal::malformed(
-            "files can be used once `enforcement.file_mount_path` in the configuration of each node names their folder",
+            "files can be used once `enforcement.file_mount_path` in the configuration of each node names their directory",
         ),
         (refusal, _) => refusal,
     })?;
@@ -191,7 +191,7 @@ async fn settle(kind: Kind, context: &Context<'_>, store: &str) -> Result<Settle
     Ok(Settled { kind: name, version: "2", settings: SecretBytes::new(settings) })
 }
 
-/// The member `path` of a request's settings, as it is below the configured folder.
+/// Returns the `path` member of a request's settings, relative to the configured directory.
 fn path(kind: Kind, folder: &Path, store: &str) -> Result<String, Refusal> {
     let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
     let members = given.iter().flat_map(Object::members);
@@ -199,19 +199,19 @@ fn path(kind: Kind, folder: &Path, store: &str) -> Result<String, Refusal> {
         return Err(Refusal::malformed(format!("`store` has no member `{name}` for files; it has `path`")));
     }
     let path = match given.as_ref().and_then(|given| given.get("path")) {
-        Some(raw) => raw.string().ok_or_else(|| Refusal::malformed("`store.path` must be a text"))?.trim().to_owned(),
+        Some(raw) => raw.string().ok_or_else(|| Refusal::malformed("`store.path` must be a string"))?.trim().to_owned(),
         None => String::new(),
     };
     if path.is_empty() && kind == Kind::Yaml {
         return Err(Refusal::malformed("`store.path` must name a YAML file, like `secrets.yaml`"));
     }
     let below = PathBuf::from(&path);
-    // Whole paths are what people copy.
+    // Accept absolute paths too, since users tend to paste them.
     let below = below.strip_prefix(folder).unwrap_or(&below);
     let plain = below.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
     let below = below.to_str().filter(|_| plain).map(str::to_owned);
     below.ok_or_else(|| {
-        Refusal::malformed(format!("`store.path` must lie below {}: give it from there on", folder.display()))
+        Refusal::malformed(format!("`store.path` must lie below {}: give it relative to that directory", folder.display()))
     })
 }
 

@@ -1,4 +1,4 @@
-//! Secrets that come from a Vault: those of KV version 1, and what both versions share.
+//! Import of secrets from Vault: KV version 1, and helpers shared by both versions.
 
 use keyward_api::import::Hidden;
 use keyward_core::audit::record::Facts;
@@ -26,7 +26,7 @@ pub(super) const KV1: Importer = Importer {
     tell: Some(tell),
 };
 
-/// That a request could name the secret.
+/// Checks that a request could address a secret at this path.
 pub(super) fn check_path(path: &str) -> Result<(), Refusal> {
     if canonical(path).is_err() || path.split('/').any(|part| part == "." || part == "..") {
         return Err(Refusal::malformed("a secret cannot have this path here: a part of it is empty, `.` or `..`"));
@@ -34,17 +34,17 @@ pub(super) fn check_path(path: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// A value as it is to be stored. It was taken once, so only its depth is bounded.
+/// Converts a value to its stored form. The source has already accepted it, so only its depth is limited.
 pub(super) fn value(text: &str) -> Result<SecretBytes, Refusal> {
     let limits = Limits { memory_bytes_max: u64::MAX, strings_max: u64::MAX, ..Limits::DEFAULT };
     match Object::parse(text.as_bytes(), &limits) {
         Ok(Some(object)) => Ok(to_stored(object.raw().text().as_bytes())),
         Ok(None) => Ok(to_stored(b"null")),
-        Err(_) => Err(Refusal::malformed("a value is no JSON object")),
+        Err(_) => Err(Refusal::malformed("a value is not a JSON object")),
     }
 }
 
-/// Each secret has the record of a write or a deletion, so that searches find it and watchers hear of it.
+/// Audits each secret as a write or a deletion, so that searches find it and watchers are notified.
 fn tell(keys: &Keys, at: At<'_>, change: Change, facts: &mut Facts) {
     let engine = if at.mount.kind == kv2::KIND { "kv2" } else { "kv1" };
     match change {

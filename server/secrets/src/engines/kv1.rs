@@ -28,10 +28,10 @@ use crate::store::lookup;
 #[expect(clippy::disallowed_methods, reason = "it decides between `create` and `update`")]
 pub(super) const EXISTS: Exists = lookup::exists;
 
-/// All that an entry's path declares: the path itself.
+/// The only declared field of an entry: its path.
 pub const FIELDS: [Field; 1] = [Field::captured("path")];
 
-/// Its names in the rows of mounts.
+/// The engine's name in mount rows.
 pub const KIND: &str = "kv1";
 /// KV version 1.
 pub static ENGINE: Engine = Engine {
@@ -41,7 +41,7 @@ pub static ENGINE: Engine = Engine {
     imports: &[super::imported::KV1],
     ..Engine::SECRETS
 };
-/// The same under its old name.
+/// KV version 1 under its legacy name.
 pub static GENERIC: Engine = Engine { kind: "generic", ..ENGINE };
 
 const ENDPOINTS: &[Endpoint] = &[
@@ -82,7 +82,7 @@ fn show(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     with_lease(context, SecretStore::read_entry(&context.authorization::<Read>()?)?.expose())
 }
 
-/// The answer to a read of `value`, with the lease that the value or its mount sets.
+/// Builds the response to a read of `value`, with the lease duration set by the value or its mount.
 pub(super) fn with_lease(context: &Context<'_>, value: &[u8]) -> Result<Answer, Refusal> {
     let text = std::str::from_utf8(value).map_err(|_| Refusal::internal("an entry is not UTF-8"))?;
     let lease = lease_of(Raw::trusted(text)).unwrap_or(context.mount()?.default_lease());
@@ -124,7 +124,7 @@ fn lease_of(value: Raw<'_>) -> Option<i64> {
     match field.kind() {
         Kind::Null => Some(0),
         Kind::String => Some(duration::parse(&field.string()?).ok()? / 1_000_000_000),
-        // More seconds than a duration has are none.
+        // A number of seconds that overflows a duration is ignored.
         Kind::Number => field.text().parse().ok().filter(|seconds: &i64| seconds.checked_mul(1_000_000_000).is_some()),
         _ => None,
     }

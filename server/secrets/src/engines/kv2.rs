@@ -1,6 +1,6 @@
 //! KV version 2 on the wire: `config`, `data/`, `metadata/`, `delete/`, `undelete/`, `destroy/`, `subkeys/`, lists.
 //!
-//! Requests are read and answers rendered here. The [`SecretStore`] does the rest.
+//! This module parses requests and renders responses. The [`SecretStore`] does the rest.
 
 mod aliases;
 mod import;
@@ -37,7 +37,7 @@ use crate::store::SecretStore;
 use crate::store::VersionValue;
 use crate::store::canonical;
 
-/// Its name in the rows of mounts.
+/// The engine's name in mount rows.
 pub const KIND: &str = store::KV2;
 
 /// KV version 2.
@@ -187,9 +187,9 @@ pub(in crate::engines) const OTHER: Endpoint = Endpoint {
     ..READ
 };
 
-/// What every family but `config` takes from the path.
+/// The path parameter of every endpoint except `config`.
 const PATH: Field = Field::captured("path");
-/// Which version is read, by a name of our own.
+/// Selects the version to read by alias. A Keyward extension.
 const ALIAS: Field = Field::text("alias");
 pub(in crate::engines) const DATA: [Field; 4] =
     [PATH, Field::int("version"), Field::map("options"), Field::map("data")];
@@ -208,7 +208,7 @@ pub(in crate::engines) const METADATA: [Field; 9] = [
     Field::text("after"),
     Field::limit("limit"),
 ];
-/// Whether the answer says who destroyed a version, which no other server does.
+/// Whether the response includes who destroyed a version. A Keyward extension.
 const DESTROYED_BY: Field = Field::bool("destroyed_by");
 const METADATA_READ: [Field; 10] = {
     let [a, b, c, d, e, f, g, h, i] = METADATA;
@@ -222,7 +222,7 @@ pub(in crate::engines) const CONFIG: [Field; 4] = [
     Field::signed_duration("delete_version_after"),
 ];
 
-/// What every path outside of the families gets, by every verb: 404 with a hint.
+/// Responds to any operation on an unknown path with 404 and a hint.
 fn fallback(rest: &str, operation: Operation) -> Answer {
     let hint = match rest {
         "metadata" | "data" | "delete" | "undelete" | "destroy" => {
@@ -251,7 +251,8 @@ fn fallback(rest: &str, operation: Operation) -> Answer {
     answer
 }
 
-/// A path that can hold a secret. Empty: nothing is there. Not canonical: no such path.
+/// Checks that a path can hold a secret. An empty path is not found, and a non-canonical one gets the fallback
+/// response.
 pub(in crate::engines) fn key_path(context: &Context<'_>, path: &str) -> Result<Option<Answer>, Refusal> {
     if path.is_empty() {
         return Err(Refusal::Absent);
@@ -259,7 +260,7 @@ pub(in crate::engines) fn key_path(context: &Context<'_>, path: &str) -> Result<
     Ok(canonical(path).is_err().then(|| fallback("", context.request.operation)))
 }
 
-/// The authorization for a read, whose record names the alias.
+/// Returns the authorization for a read, and adds the alias to the audit record.
 pub(in crate::engines) fn authorized_read<'a>(context: &Context<'a>) -> Result<Authorization<'a, Read>, Refusal> {
     let authorization = context.authorization::<Read>()?;
     if let VersionSelector::Alias(name) = &authorization.operation().version {
@@ -268,7 +269,7 @@ pub(in crate::engines) fn authorized_read<'a>(context: &Context<'a>) -> Result<A
     Ok(authorization)
 }
 
-/// The authorization for a change. The record of one that names a single version has its number.
+/// Returns the authorization for a change. If it names a single version, adds that number to the audit record.
 pub(in crate::engines) fn authorized_change<'a>(context: &Context<'a>) -> Result<Authorization<'a, Change>, Refusal> {
     let authorization = context.authorization::<Change>()?;
     if let Change::DeleteVersions(numbers) | Change::Undelete(numbers) | Change::Destroy(numbers) =
@@ -280,7 +281,7 @@ pub(in crate::engines) fn authorized_change<'a>(context: &Context<'a>) -> Result
     Ok(authorization)
 }
 
-/// Vault's routes do not say why there is no version.
+/// Reads a version. Vault's routes do not report why a version is missing.
 fn find(authorization: &Authorization<'_, Read>) -> Result<FoundVersion, Refusal> {
     SecretStore::read_version(authorization).map_err(|refusal| match refusal {
         Refusal::Problem(
@@ -372,7 +373,7 @@ fn silent_if_missing(error: ChangeError) -> Refusal {
     if matches!(error, ChangeError::Missing) { Refusal::AbsentSilent } else { error.into() }
 }
 
-/// Applies a change whose answer is 204.
+/// Applies a change and responds with 204.
 pub(in crate::engines) async fn apply(
     context: &Context<'_>,
     authorization: &Authorization<'_, Change>,

@@ -26,16 +26,16 @@ use super::source::Source;
 use super::switch;
 use crate::store::SecretStore;
 
-/// Secrets whose rows are looked at before others get their turn.
+/// Number of secrets scanned before yielding to other tasks.
 const ROWS_AT_ONCE: usize = 1024;
-/// Secrets that are compared or written at once.
+/// Number of secrets compared or written concurrently.
 const SECRETS_AT_ONCE: usize = 16;
 
-/// Takes a mount back to its store. If a secret changed on both sides, or the store would protect it less, nothing is done, and
-/// the secret is named.
+/// Switches a mount back to its external store. If a secret changed on both sides, or the store would protect it less,
+/// the mount is not switched and the secret is reported.
 ///
 /// # Errors
-/// The store cannot be asked; nothing can be written. What was written there is found there by the next attempt.
+/// The store is unreachable, or a write fails. The next attempt finds what was already written to the store.
 pub(super) async fn back(
     worker: &Worker,
     facts: &RefCell<Facts>,
@@ -44,11 +44,12 @@ pub(super) async fn back(
 ) -> Result<Left, Refusal> {
     let Some(before) = &migration.before else { return Ok(Left::Nothing) };
     if mount.closed.is_some() {
-        // A leader ended while it held changes back, and the store may be away for long.
+        // A previous leader stopped while writes were blocked. Unblock them, since the store may be down for a long
+        // time.
         switch::hold(worker, facts, mount.id, migration.pass, false).await?;
     }
     let source = Source::of(worker, mount, &before.kind)?;
-    // First without holding anybody up, then the little that changed meanwhile.
+    // Copy without blocking writes first, then block them and copy the little that changed meanwhile.
     if !copy_changes(&source, facts, migration.pass).await?
         || !switch::hold(worker, facts, mount.id, migration.pass, true).await?
     {
@@ -68,7 +69,8 @@ pub(super) async fn back(
     result.map(|()| Left::Nothing)
 }
 
-/// Writes what changed here to the store. Whether it could be done.
+/// Writes all local changes to the store. If any secret conflicts, writes none of them, aborts the switch and returns
+/// `false`.
 async fn copy_changes(source: &Source<'_>, facts: &RefCell<Facts>, pass: u64) -> Result<bool, Refusal> {
     let removed = SecretStore::removals(source.worker, source.operator)?;
     let rules_read_attributes = rules_read_attributes(source.worker)?;
@@ -97,7 +99,7 @@ async fn copy_changes(source: &Source<'_>, facts: &RefCell<Facts>, pass: u64) ->
     Ok(true)
 }
 
-/// The secrets that differ from the store's.
+/// Returns the paths of the secrets that differ from the store's copy.
 async fn changed_paths(source: &Source<'_>) -> Result<Vec<String>, Refusal> {
     let (mut walk, mut changed) = (SecretStore::walk_records(source.operator), Vec::new());
     loop {
@@ -128,7 +130,7 @@ fn rules_read_attributes(worker: &Worker) -> Result<bool, Refusal> {
     Ok(false)
 }
 
-/// Leaves the mount as it is, and says which secrets stand in the way.
+/// Keeps the mount local, unblocks writes, and records the conflicting secrets.
 async fn abort_with_conflicts(
     source: &Source<'_>,
     facts: &RefCell<Facts>,
@@ -148,7 +150,7 @@ async fn abort_with_conflicts(
     Ok(())
 }
 
-/// The store answers again.
+/// Makes the mount use the external store again.
 async fn restore_external_mount(source: &Source<'_>, facts: &RefCell<Facts>, pass: u64) -> Result<(), Refusal> {
     let write = |draft: &mut Draft<'_>| {
         let Some((mut migration, mut mount)) = still(draft, source.mount.id, pass)? else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! A pass through all secrets of a store, some at a time: to copy what changed, or to compare all.
+//! A pass over all secrets of an external store, in batches, that copies changed secrets or compares all of them.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
@@ -17,48 +17,48 @@ use keyward_core::error::Refusal;
 use keyward_core::runtime::workflow::Left;
 use crate::store::SecretStore;
 
-/// Secrets of one step.
+/// Number of secrets per step.
 const SECRETS_PER_STEP: usize = 256;
-/// Secrets that are asked for at once.
+/// Number of secrets requested concurrently.
 const SECRETS_AT_ONCE: usize = 32;
-/// How long what is the same need not be noted.
+/// Interval at which progress is saved while all secrets are unchanged.
 const NOTED_EVERY: Duration = Duration::from_secs(1);
 
-/// What is done with each secret.
+/// The action applied to each secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Task {
-    /// What is new or has changed is copied.
+    /// Copies new and changed secrets.
     Copy,
-    /// All values are compared.
+    /// Compares all values.
     Compare,
 }
 
-/// Where a pass is.
+/// The progress of a pass.
 #[derive(Debug)]
 pub(super) struct Pass {
-    /// Its number.
+    /// The pass number.
     pub number: u64,
     task: Task,
     walk: Walk,
-    /// What was the same since the last command.
+    /// Counts of the unchanged secrets since the last command.
     same: Seen,
     written: Instant,
 }
 
 impl Pass {
-    /// The pass of this number, from behind the path `after`.
+    /// Starts or resumes the pass `number` after the path `after`.
     ///
     /// # Errors
-    /// As the store refuses.
+    /// The store returns an error.
     pub(super) async fn from(source: &Source<'_>, task: Task, number: u64, after: &str) -> Result<Self, Refusal> {
         let walk = Walk::from(source, after).await?;
         Ok(Self { number, task, walk, same: Seen::default(), written: Instant::now() })
     }
 
-    /// Does a bounded piece. Nothing is left also where it counts no more.
+    /// Processes one batch. Also reports that nothing is left if the pass was superseded.
     ///
     /// # Errors
-    /// As the store refuses; nothing can be written. What was done before stays done.
+    /// The store returns an error, or a write fails. Earlier progress is preserved.
     pub(super) async fn step(&mut self, source: &Source<'_>, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
         let names = self.walk.some(source, SECRETS_PER_STEP).await?;
         if names.there.is_empty() && names.gone.is_empty() {
@@ -100,7 +100,7 @@ impl Pass {
         Ok(())
     }
 
-    /// Writes what came, in as many commands as it takes. Whether it still counted.
+    /// Writes the outcomes in as many commands as needed. Returns `false` if the pass was superseded.
     async fn write(
         &mut self,
         source: &Source<'_>,
@@ -130,7 +130,7 @@ impl Pass {
         }
     }
 
-    /// Copies what is left of a large secret, a piece at a time.
+    /// Copies the remainder of a large secret in chunks.
     async fn rest_of(&mut self, source: &Source<'_>, facts: &RefCell<Facts>, path: &str) -> Result<(), Refusal> {
         loop {
             let came = fetch(source, path).await?;
@@ -149,7 +149,7 @@ impl Pass {
     }
 }
 
-/// Looks at secrets, several at once.
+/// Fetches or compares secrets concurrently.
 async fn look(source: &Source<'_>, task: Task, paths: Vec<String>) -> Result<Vec<(String, Came)>, Refusal> {
     let looks = paths.into_iter().map(async |path| {
         let came = match task {
@@ -167,7 +167,8 @@ async fn look(source: &Source<'_>, task: Task, paths: Vec<String>) -> Result<Vec
     stream::iter(looks).buffered(SECRETS_AT_ONCE).try_collect().await
 }
 
-/// Puts as many of these in place as one command takes, with how far the pass is. How many those are; `None`: it counts no more.
+/// Writes as many outcomes as fit in one command, along with the progress. Returns how many, or `None` if the pass was
+/// superseded.
 fn put_some(
     draft: &mut Draft<'_>,
     mount: Id,
@@ -208,7 +209,7 @@ fn note(migration: &mut Migration, path: &str, came: &Came) {
             let count = changed.left_behind();
             migration.note(
                 path,
-                format!("values of deleted versions stay behind, {count} of them: the store does not give them"),
+                format!("values of deleted versions stay behind, {count} of them: the store does not return them"),
             );
         }
         _ => {}

@@ -1,4 +1,4 @@
-//! What a migration would take over, without any change.
+//! Dry run of a migration: estimates what would be copied, without changing anything.
 
 use std::time::{Duration, Instant};
 
@@ -11,17 +11,17 @@ use super::walk::Walk;
 use keyward_core::error::Refusal;
 use crate::store::canonical;
 
-/// How long names are counted. What is more is said to be more.
+/// Time limit for counting names. If it is exceeded, the count is reported as incomplete.
 const COUNTED_FOR: Duration = Duration::from_secs(20);
-/// Names that are looked at at a time.
+/// Number of names per batch.
 const NAMES_AT_ONCE: usize = 1000;
-/// Secrets of each of these whose versions are looked at.
+/// Number of secrets per batch whose versions are sampled.
 const SAMPLED: usize = 50;
-/// Secrets that are asked for at once.
+/// Number of secrets sampled concurrently.
 const SAMPLED_AT_ONCE: usize = 16;
-/// Secrets in all whose versions are looked at.
+/// Maximum total number of sampled secrets.
 const SAMPLED_MAX: usize = 500;
-/// Paths that are named.
+/// Maximum number of paths listed in the plan.
 const NAMED_MAX: usize = 100;
 
 #[derive(Default)]
@@ -34,10 +34,10 @@ struct Sample {
     no_values: bool,
 }
 
-/// Counts secrets, and estimates the rest from some of them.
+/// Counts the secrets and estimates the other figures from a sample.
 ///
 /// # Errors
-/// As the store refuses.
+/// The store returns an error.
 pub(super) async fn make(source: &Source<'_>) -> Result<Value, Refusal> {
     let began = Instant::now();
     let mut walk = Walk::from(source, "").await?;

@@ -1,4 +1,4 @@
-//! Where a migration stands: one sealed row, which the next leader goes on from.
+//! The state of a migration: one encrypted row, from which a new leader resumes.
 
 use keyward_core::error::Refusal;
 use keyward_core::runtime::worker::Worker;
@@ -11,35 +11,35 @@ use keyward_state::{Columns, Draft};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// What the keys of these rows begin with.
+/// Key prefix of migration rows.
 const PREFIX: &[u8] = b"migration/";
-/// Paths that are named of those that something is to be said of; the others are counted.
+/// Maximum number of stored notes. Further notes are only counted.
 const NAMED_MAX: usize = 100;
 
 /// The migration of a mount.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Migration {
-    /// What is being done, or was done last.
+    /// The current or last completed step.
     pub state: State,
-    /// Grows with each pass through all secrets. What an older one finds counts no more.
+    /// Incremented for each pass over all secrets. Results of an older pass are discarded.
     pub pass: u64,
-    /// The last path that this pass is done with.
+    /// The last path that this pass has processed.
     pub after: String,
     /// When the pass began.
     pub began: Timestamp,
-    /// What it saw so far.
+    /// The counters of this pass.
     pub seen: Seen,
-    /// What somebody should know of single secrets.
+    /// Notes on individual secrets, for the operator.
     pub notes: Vec<Note>,
-    /// How many notes there are, also those that are not kept.
+    /// Total number of notes, including those not stored.
     pub noted: u64,
-    /// What keeps the work from going on, as long as it does.
+    /// The error that currently blocks progress, if any.
     pub trouble: Option<String>,
-    /// What the mount was before the switch.
+    /// The mount's configuration before the switch.
     pub before: Option<Before>,
 }
 
-/// What a pass saw.
+/// The counters of a pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Seen {
     /// Secrets in the store.
@@ -48,63 +48,63 @@ pub(super) struct Seen {
     pub versions: u64,
     /// Secrets that were copied because they were new or had changed.
     pub copied: u64,
-    /// Bytes of the values that came.
+    /// Bytes of values copied.
     pub bytes: u64,
-    /// Secrets that were gone from the store, and so went here.
+    /// Secrets removed locally because they no longer exist in the store.
     pub removed: u64,
-    /// The most versions that a secret had whose number the mount decides.
+    /// Highest version count among the secrets whose version limit comes from the mount.
     pub widest: u32,
 }
 
-/// What a mount was whose secrets came to stand here.
+/// The configuration of a mount before it was switched to local storage.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Before {
     /// Its engine.
     pub kind: String,
-    /// What was set for it as a mount of KV version 2.
+    /// Its KV version 2 configuration.
     pub kv: Option<KvConfig>,
-    /// Until when it was that.
+    /// When the mount was switched.
     pub until: Timestamp,
 }
 
-/// Something that somebody should know of a secret.
+/// A note on one secret, for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Note {
     /// Its path below the mount.
     pub path: String,
-    /// What it is.
+    /// The message.
     pub what: String,
 }
 
-/// What is being done, or was done last.
+/// The current or last completed step of a migration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum State {
-    /// Nothing yet.
+    /// Not started.
     #[default]
     None,
     /// Secrets are being copied.
     Copying,
-    /// All were, as they were then.
+    /// All secrets were copied, as of that pass.
     Copied,
     /// Values are being compared.
     Verifying,
-    /// They were.
+    /// All values were compared.
     Verified,
-    /// What changed since is copied; then the mount answers from here.
+    /// Recent changes are being copied, after which the mount is served locally.
     Switching,
-    /// It does.
+    /// The mount is served locally.
     Switched,
-    /// What changed here is written to the store; then the mount answers from there.
+    /// Local changes are being written to the store, after which the store serves the mount.
     Returning,
-    /// What was copied is being removed.
+    /// The copied secrets are being removed.
     Cancelling,
-    /// The way back is being removed.
+    /// The data needed to switch back is being removed.
     Finishing,
 }
 
 impl State {
-    /// Whether there is something to do.
+    /// Whether this state has work in progress.
     pub(super) const fn is_work(self) -> bool {
         match self {
             Self::Copying
@@ -125,7 +125,7 @@ impl Migration {
         *self = Self { state, pass, before, began: now, ..Self::default() };
     }
 
-    /// Notes something of a secret.
+    /// Adds a note on a secret.
     pub(super) fn note(&mut self, path: &str, what: impl Into<String>) {
         self.noted += 1;
         if self.notes.len() < NAMED_MAX {
@@ -133,7 +133,7 @@ impl Migration {
         }
     }
 
-    /// As it is told to whoever may ask.
+    /// Returns the status for API responses.
     pub(super) fn shown(&self) -> Value {
         let seen = &self.seen;
         json!({
@@ -150,22 +150,22 @@ impl Migration {
         })
     }
 
-    /// Puts it in place.
+    /// Writes the row.
     ///
     /// # Errors
-    /// The row's predecessor cannot be read.
+    /// The previous row cannot be read.
     pub(super) fn put(&self, draft: &mut Draft<'_>, mount: Id) -> Result<(), Refusal> {
         let body = serde_json::to_vec(self).map_err(|error| Refusal::internal(error.to_string()))?;
         Ok(draft.put(Table::Works, &key(mount), Columns::default(), &body)?)
     }
 }
 
-/// The row of a mount's migration.
+/// The row key of a mount's migration.
 pub(super) fn key(mount: Id) -> Vec<u8> {
     [PREFIX, &mount.0[..]].concat()
 }
 
-/// The migration of a mount, as all commands before this one leave it.
+/// Reads a mount's migration, including the effects of all earlier commands.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -173,7 +173,7 @@ pub(super) fn current(draft: &mut Draft<'_>, mount: Id) -> Result<Option<Migrati
     draft.get(Table::Works, &key(mount))?.map(|opened| decode(opened.body.expose())).transpose()
 }
 
-/// The migration and its mount, if they are still what a pass is for.
+/// Returns the migration and its mount if `pass` is still the current pass and the mount is usable.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -185,10 +185,10 @@ pub(super) fn still(draft: &mut Draft<'_>, mount: Id, pass: u64) -> Result<Optio
     Ok(open.map(|mount| (migration, mount)))
 }
 
-/// The migration of a mount in the state.
+/// Reads a mount's migration from the committed state.
 ///
 /// # Errors
-/// Sealed, or the row cannot be read.
+/// The node is sealed, or the row cannot be read.
 pub(super) fn load(worker: &Worker, mount: Id) -> Result<Option<Migration>, Refusal> {
     let opened = worker.app.barrier.read(worker.reader(), Table::Works, &key(mount))?;
     opened.map(|opened| decode(opened.body.expose())).transpose()

@@ -1,4 +1,4 @@
-//! One secret on its way from a store into rows of ours, and the comparison of both.
+//! Copies one secret from an external store into local rows, and compares the two copies.
 
 use std::collections::BTreeMap;
 
@@ -15,48 +15,48 @@ use crate::store::Origin;
 use crate::store::SecretStore;
 use crate::store::canonical;
 
-/// Bytes of values that are fetched of one secret at a time: what is larger comes in pieces.
+/// Bytes of values fetched per secret at a time. A larger secret is copied in chunks.
 const BYTES_AT_ONCE: usize = 4 << 20;
 
-/// What came of a look at a secret.
+/// The outcome of examining a secret.
 pub(super) enum Came {
-    /// It is here as it is there.
+    /// The local copy matches the store.
     Same(Size),
     /// It is new or has changed.
     Changed(Box<Changed>),
-    /// It is not there.
+    /// The secret does not exist in the store.
     Gone,
-    /// It cannot be kept here, or is not as it should be: why.
+    /// The secret cannot be stored locally or does not match, for the given reason.
     Noted(String),
 }
 
-/// How many versions a secret has.
+/// The version counts of a secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Size {
-    /// In all.
+    /// Total number of versions.
     pub versions: u64,
-    /// If its mount says how many it keeps; else 0.
+    /// The same count if the mount's version limit applies to the secret, otherwise 0.
     pub by_mount: u32,
 }
 
-/// A secret that is new or has changed, with the values that are not here yet.
+/// A new or changed secret, with the values that are not stored locally yet.
 pub(super) struct Changed {
     said: Imported,
     values: BTreeMap<u64, SecretBytes>,
-    /// Whether these were all.
+    /// Whether all missing values were fetched.
     whole: bool,
     size: Size,
-    /// Versions whose values the store keeps and does not give.
+    /// Number of deleted versions, whose values the store retains but does not return.
     deleted: usize,
 }
 
 impl Changed {
-    /// Bytes of the values that came.
+    /// Total size of the fetched values.
     pub(super) fn bytes(&self) -> usize {
         self.values.values().map(|value| value.expose().len()).sum()
     }
 
-    /// Whether nothing of it is still to be fetched.
+    /// Whether nothing remains to be fetched.
     pub(super) fn is_whole(&self) -> bool {
         self.whole
     }
@@ -66,12 +66,12 @@ impl Changed {
         self.size
     }
 
-    /// Versions whose values stay behind: they are deleted there.
+    /// Number of versions whose values are not copied because they are deleted in the store.
     pub(super) fn left_behind(&self) -> usize {
         self.deleted
     }
 
-    /// Puts it in place.
+    /// Writes the secret locally.
     ///
     /// # Errors
     /// A row cannot be read.
@@ -82,10 +82,10 @@ impl Changed {
     }
 }
 
-/// Looks at a secret there, and fetches what is not here.
+/// Examines a secret in the store and fetches the values missing locally.
 ///
 /// # Errors
-/// As the store refuses; the row cannot be read.
+/// The store returns an error, or the row cannot be read.
 pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refusal> {
     if canonical(path).is_err() {
         return Ok(Came::Noted("a secret cannot have this path here: it stays behind".into()));
@@ -113,7 +113,7 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refus
     }
     let (mut values, mut bytes, mut left) = (BTreeMap::new(), 0, missing.into_iter());
     for number in left.by_ref() {
-        // What was deleted or pruned since it was seen is found by the next pass.
+        // The next pass picks up versions deleted or pruned since the metadata was read.
         let Some(value) = source.read(path, number).await? else { continue };
         let value = to_stored(value.expose());
         bytes += value.expose().len();
@@ -127,10 +127,10 @@ pub(super) async fn fetch(source: &Source<'_>, path: &str) -> Result<Came, Refus
     Ok(Came::Changed(Box::new(Changed { said, values, whole: left.is_empty(), size, deleted })))
 }
 
-/// Compares all of a secret, value by value.
+/// Compares a secret with the store, value by value.
 ///
 /// # Errors
-/// As [`fetch`]; a value of ours does not open.
+/// As [`fetch`], or a local value cannot be decrypted.
 pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<Came, Refusal> {
     let noted = |what: &str| Ok(Came::Noted(what.to_owned()));
     let Some(found) = source.metadata(path).await? else { return noted("is gone from the store since it was copied") };
@@ -153,12 +153,12 @@ pub(super) async fn compare(source: &Source<'_>, path: &str) -> Result<Came, Ref
     Ok(Came::Same(size(&said)))
 }
 
-/// Whether a record says what the store says, whose versions know their blobs here.
+/// Whether a local record matches the store's metadata, whose versions must already refer to their local blobs.
 fn is_same(known: &SecretRecord, said: &Imported, now: Timestamp) -> bool {
     let mut again = SecretRecord::imported(known.id, said.clone(), now);
     again.attributes = known.attributes.clone();
     for (version, known) in again.versions.iter_mut().zip(&known.versions) {
-        // Time alone makes a deletion that was due one that is done.
+        // A scheduled deletion takes effect as time passes, which is not a change.
         if version.deletion.time() == known.deletion.time() && !matches!(known.deletion, Deletion::None) {
             version.deletion = known.deletion;
         }

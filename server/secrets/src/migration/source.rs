@@ -1,4 +1,4 @@
-//! The external store of a migration, asked by the server itself.
+//! Access to the external store of a migration, on the server's own behalf.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -23,13 +23,13 @@ use crate::store::SecretStore;
 
 /// The external store that a mount uses, or used before the switch.
 pub(super) struct Source<'a> {
-    /// The thread's own parts.
+    /// The current thread's worker.
     pub worker: &'a Worker,
-    /// The mount as a mount of that store.
+    /// The mount, with the external store's engine.
     pub mount: Arc<Mount>,
-    /// For the store and for the local rows.
+    /// Authorises access to the store and to the local rows.
     pub operator: OperatorAuthorization,
-    /// Reads are not recorded: nobody is shown what they return.
+    /// Reads are not audited, since their results are not disclosed to any caller.
     unrecorded: RefCell<Facts>,
 }
 
@@ -50,10 +50,10 @@ impl<'a> Source<'a> {
         self.operator.authorize(self.worker, &self.mount, path, operation, &self.unrecorded)
     }
 
-    /// The names in a folder, sorted. That of a folder ends with a slash.
+    /// The names in a folder, sorted. Subfolders end with a slash.
     ///
     /// # Errors
-    /// As the store refuses.
+    /// The store returns an error.
     pub(super) async fn list(&self, folder: &str) -> Result<Vec<String>, Refusal> {
         let mut names = SecretStore::list(&self.authorize(folder, List::Folder)?).await?;
         names.sort_unstable();
@@ -63,15 +63,15 @@ impl<'a> Source<'a> {
     /// The metadata of a secret, if it exists.
     ///
     /// # Errors
-    /// As the store refuses.
+    /// The store returns an error.
     pub(super) async fn metadata(&self, path: &str) -> Result<Option<Metadata>, Refusal> {
         unless_absent(SecretStore::metadata(&self.authorize(path, ReadMetadata)?).await)
     }
 
-    /// The value of a version, if the store gives it.
+    /// The value of a version, if it is readable.
     ///
     /// # Errors
-    /// As the store refuses.
+    /// The store returns an error.
     pub(super) async fn read(&self, path: &str, version: u64) -> Result<Option<SecretBytes>, Refusal> {
         let read = self.authorize(path, Read::new(VersionSelector::Number(version), Reason::Copy))?;
         Ok(unless_absent(SecretStore::read(&read).await)?.map(|value| value.data))
@@ -85,10 +85,11 @@ impl<'a> Source<'a> {
         SecretStore::migrated_record(self.worker, self.operator, path)
     }
 
-    /// Changes a secret in the store, and records the outcome. There is no event: for watchers it changed when it changed here.
+    /// Changes a secret in the store and audits the outcome. No event is emitted, since watchers saw the change when it
+    /// was made locally.
     ///
     /// # Errors
-    /// As the store refuses; it cannot be recorded.
+    /// The store returns an error, or the audit record cannot be written.
     pub(super) async fn change(&self, path: &str, change: Change) -> Result<(), Refusal> {
         let mut facts = Facts::of_server(&self.worker.app.barrier);
         let kind = match change.action() {
@@ -104,7 +105,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// A secret or version that is gone is no error.
+/// Maps a missing, deleted or destroyed secret or version to `None`.
 fn unless_absent<T>(found: Result<T, Refusal>) -> Result<Option<T>, Refusal> {
     match found {
         Ok(found) => Ok(Some(found)),

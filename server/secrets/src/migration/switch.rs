@@ -1,4 +1,4 @@
-//! The moment in which a mount begins to answer from here.
+//! Switches a mount from its external store to local storage.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -18,15 +18,15 @@ use super::source::Source;
 use crate::engines::kv2;
 use crate::store::SecretStore;
 
-/// How long changes may take that are on their way to the store. Longer than one request there.
+/// Time allowed for in-flight changes to the store to finish. Longer than one request to the store can take.
 const CHANGES_END_MAX: Duration = Duration::from_secs(8);
-/// Versions that a mount keeps where nothing is set.
+/// Number of versions that a mount retains by default.
 const VERSIONS_DEFAULT: u32 = 10;
 
-/// Begins a switch from the beginning, also where another node was at it. Whether the pass still counts.
+/// Starts a switch from scratch, even if another node had begun it. Returns `false` if the pass was superseded.
 ///
 /// # Errors
-/// Nothing can be written.
+/// The write fails.
 pub(super) async fn begin(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64) -> Result<bool, Refusal> {
     let write = |draft: &mut Draft<'_>| {
         let Some((mut migration, mut mount)) = still(draft, mount, pass)? else { return Ok(false) };
@@ -41,10 +41,12 @@ pub(super) async fn begin(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pa
     Ok(worker.write(facts, write).await?.0)
 }
 
-/// Ends a switch whose pass is done: no changes for a moment, those that came meanwhile are copied, and the mount is another.
+/// Completes a switch after its pass: briefly blocks writes, copies the secrets that changed meanwhile, and changes the
+/// mount's kind.
 ///
 /// # Errors
-/// The store cannot be asked; changes do not end. The mount then takes them again, and answers from the store as before.
+/// The store is unreachable, or in-flight changes do not finish. Writes are then unblocked and the store keeps serving
+/// the mount.
 pub(super) async fn close(source: &Source<'_>, facts: &RefCell<Facts>, mut pass: Pass) -> Result<(), Refusal> {
     let (worker, mount, number) = (source.worker, source.mount.id, pass.number);
     if !hold(worker, facts, mount, number, true).await? {
@@ -57,10 +59,10 @@ pub(super) async fn close(source: &Source<'_>, facts: &RefCell<Facts>, mut pass:
     ended
 }
 
-/// Begins or ends the time in which a mount takes no changes. Whether the pass still counts.
+/// Blocks or unblocks writes to a mount. Returns `false` if the pass was superseded.
 ///
 /// # Errors
-/// Nothing can be written.
+/// The write fails.
 pub(super) async fn hold(
     worker: &Worker,
     facts: &RefCell<Facts>,
@@ -84,7 +86,7 @@ async fn catch_up(source: &Source<'_>, facts: &RefCell<Facts>, pass: &mut Pass) 
     let (worker, id) = (source.worker, source.mount.id);
     let outgoing = worker.app.state::<Outgoing>();
     if tokio::time::timeout(CHANGES_END_MAX, outgoing.all_ended(id)).await.is_err() {
-        return Err(Refusal::Unavailable("changes that are on their way to the store do not end".into()));
+        return Err(Refusal::Unavailable("in-flight changes to the store did not finish in time".into()));
     }
     let changed = outgoing.noted(id);
     let changed = changed.ok_or(Refusal::Unavailable("too many secrets were changed meanwhile".into()))?;
@@ -95,7 +97,7 @@ async fn catch_up(source: &Source<'_>, facts: &RefCell<Facts>, pass: &mut Pass) 
         if mount.closed != Some(Closed::Moving) {
             return Err(Refusal::mount_closed());
         }
-        // As many versions as a secret has there are kept here, too.
+        // Retain as many versions as any secret has in the store.
         let widest = migration.seen.widest;
         let max_versions = if widest > VERSIONS_DEFAULT { widest } else { 0 };
         let kv = Some(KvConfig { max_versions, ..KvConfig::default() });

@@ -1,4 +1,5 @@
-//! The way through all names of a store, some at a time. It can begin anywhere, and finds what is only here.
+//! Batched traversal of all names in an external store. It can resume at any path, and also finds secrets that exist
+//! only locally.
 
 use std::collections::HashMap;
 
@@ -8,49 +9,49 @@ use super::source::Source;
 use keyward_core::error::Refusal;
 use crate::store::SecretStore;
 
-/// Folders that are listed at once.
+/// Number of folders listed concurrently.
 const FOLDERS_AT_ONCE: usize = 16;
 
-/// A way through the store, in the order of the names.
+/// A traversal of the store in name order.
 #[derive(Debug, Default)]
 pub(super) struct Walk {
-    /// From the root to where it is.
+    /// The folders from the root to the current position.
     way: Vec<Level>,
-    /// Names in folders that come soon.
+    /// Prefetched listings of upcoming folders.
     ahead: HashMap<String, Vec<String>>,
-    /// Secrets that are here and not there.
+    /// Secrets that exist locally but not in the store.
     gone: Vec<String>,
 }
 
-/// A folder, and what is left of it.
+/// A folder and its unvisited names.
 #[derive(Debug)]
 struct Level {
     /// Its path with a slash at the end; empty for the root.
     folder: String,
-    /// Names that are still to be looked at, the next one last.
+    /// Unvisited names, in reverse order.
     names: Vec<String>,
 }
 
 /// Names of secrets.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    /// In the store, in order.
+    /// Secrets in the store, in order.
     pub there: Vec<String>,
-    /// Here, and not in the store.
+    /// Secrets that exist only locally.
     pub gone: Vec<String>,
 }
 
 impl Walk {
-    /// From behind `after`, or from the beginning if that is empty.
+    /// Starts after the path `after`, or at the beginning if it is empty.
     ///
     /// # Errors
-    /// As the store refuses; sealed.
+    /// The store returns an error, or the node is sealed.
     pub(super) async fn from(source: &Source<'_>, after: &str) -> Result<Self, Refusal> {
         let mut walk = Self::default();
         walk.enter(source, String::new()).await?;
         let mut rest = after;
         while !rest.is_empty() {
-            // Up to this name all is done; the folder of this name is done in part.
+            // Everything up to this name is done. If it is a folder, it is partly done.
             let cut = rest.find('/').map_or(rest.len(), |slash| slash + 1);
             let (name, below) = rest.split_at(cut);
             rest = below;
@@ -66,10 +67,10 @@ impl Walk {
         Ok(walk)
     }
 
-    /// The next names, about `limit`; none at the end.
+    /// Returns about `limit` further names, or none at the end.
     ///
     /// # Errors
-    /// As the store refuses; sealed.
+    /// The store returns an error, or the node is sealed.
     pub(super) async fn some(&mut self, source: &Source<'_>, limit: usize) -> Result<Names, Refusal> {
         let mut names = Names::default();
         while names.there.len() + self.gone.len() < limit {
@@ -107,14 +108,14 @@ impl Walk {
                 }
             }
         }
-        // A name that is empty but for its slash would lead back here for ever.
+        // A name that is only a slash would cause an endless loop.
         names.retain(|name| !name.starts_with('/'));
         names.reverse();
         self.way.push(Level { folder, names });
         Ok(())
     }
 
-    /// The names in `folder`, with a look into those that come after it.
+    /// Lists `folder` and prefetches the folders that follow it.
     async fn look_ahead(&mut self, source: &Source<'_>, folder: &str) -> Result<Vec<String>, Refusal> {
         let next = self.way.last().into_iter().flat_map(|level| {
             let folders = level.names.iter().rev().filter(|name| name.ends_with('/'));

@@ -1,4 +1,4 @@
-//! What the leader does for migrations, a step at a time.
+//! The workflow that runs migrations on the leader, one step at a time.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
@@ -22,7 +22,8 @@ use super::source::Source;
 use super::{back, forget, operator, switch};
 use crate::store::SecretStore;
 
-/// How long a node must have led before it switches a mount: what the one before sent to the store has come there by then.
+/// How long a node must have been leader before it switches a mount, so that the previous leader's requests have
+/// reached the store.
 const LED_MIN: Duration = Duration::from_secs(10);
 /// Secrets that one command removes at most.
 const SECRETS_PER_COMMAND: usize = 256;
@@ -99,7 +100,7 @@ impl Migrating {
         Ok(Left::Nothing)
     }
 
-    /// A pass with notes of what changes meanwhile, so that little is left for the moment in which nothing may.
+    /// Runs a copy pass while tracking concurrent changes, so that little remains to copy once writes are blocked.
     async fn switch(
         &mut self,
         worker: &Worker,
@@ -116,7 +117,7 @@ impl Migrating {
                 if !led && !worker.app.barrier.node().is_alone() {
                     return Ok(Left::Nothing);
                 }
-                // Whoever was at it before left no notes: all from the beginning.
+                // The previous attempt's tracked changes are lost, so start over.
                 if !switch::begin(worker, facts, mount.id, migration.pass).await? {
                     return Ok(Left::Nothing);
                 }
@@ -133,20 +134,20 @@ impl Migrating {
     }
 }
 
-/// Says in the row why it does not go on, for those who wait for it. It is tried again.
+/// Stores the error in the migration's row for waiting clients. The step is retried.
 async fn tell(worker: &Worker, mount: Id, refusal: &Refusal) -> Result<(), Refusal> {
     let why = match refusal {
         Refusal::Store(fault) => match &**fault {
-            Fault::Invalid(_) | Fault::Protocol(_) => "the store's answer makes no sense".to_owned(),
+            Fault::Invalid(_) | Fault::Protocol(_) => "the store's response is invalid".to_owned(),
             fault => fault.to_string(),
         },
         Refusal::Unavailable(why) => why.to_string(),
         Refusal::Sealed | Refusal::NotLeader | Refusal::OutcomeUnknown => return Ok(()),
-        _ => "the server's log says why".to_owned(),
+        _ => "see the server log".to_owned(),
     };
-    // Not the text: it may name a secret.
+    // The message is not logged, since it may name a secret.
     let (code, detail) = (refusal.parts().code, if let Refusal::Internal(detail) = refusal { &**detail } else { "" });
-    tracing::warn!(%mount, code, detail, "the secrets of a mount do not move on; this is tried again");
+    tracing::warn!(%mount, code, detail, "a migration step failed; retrying");
     worker.app.note_damage(refusal);
     let write = |draft: &mut Draft<'_>| {
         let Some(mut found) = row::current(draft, mount)?.filter(|found| found.state.is_work()) else { return Ok(()) };
@@ -171,7 +172,7 @@ async fn settle(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64, s
     Ok(())
 }
 
-/// Removes some of what was copied, and with the last of it the migration.
+/// Removes a batch of copied secrets. Removes the migration once none are left.
 async fn cancel(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64) -> Result<Left, Refusal> {
     let paths = SecretStore::next_paths(worker, &mut SecretStore::walk_records(operator(mount)), SECRETS_PER_COMMAND)?;
     let write = |draft: &mut Draft<'_>| {
@@ -193,7 +194,7 @@ async fn cancel(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64) -
     Ok(worker.write(facts, write).await?.0)
 }
 
-/// Removes the way back.
+/// Removes the data needed to switch back.
 async fn finish(worker: &Worker, facts: &RefCell<Facts>, mount: Id, pass: u64) -> Result<Left, Refusal> {
     let write = |draft: &mut Draft<'_>| {
         if still(draft, mount, pass)?.is_none() {

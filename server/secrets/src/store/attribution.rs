@@ -1,4 +1,4 @@
-//! The caller as the metadata of a secret names it.
+//! Attribution of changes to their caller in a secret's metadata.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use keyward_kv::{Attribution, Client, Deed};
 use keyward_model::Id;
 use sha2::{Digest, Sha256};
 
-/// The format of the data from which on every node reads a record that names somebody.
+/// First data format in which every node can read a record with attribution.
 const FORMAT: u32 = 2;
 
 /// The author of a change. The default is unknown.
@@ -33,8 +33,8 @@ impl<'a> Caller<'a> {
     }
 }
 
-/// Tokens without an entity are told apart by their policies. A digest, since whoever reads metadata need not know the names
-/// of policies.
+/// Identifies a token's client. Tokens without an entity are distinguished by a digest of their policies, so that
+/// metadata does not reveal policy names.
 pub fn client(token: &Token) -> Client {
     if let Some(entity) = token.entity {
         return Client::Entity(entity);

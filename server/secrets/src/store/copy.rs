@@ -1,4 +1,4 @@
-//! Versions on their way from one secret to another. Each version is authorized by its number, and each value as a payload of
+//! Copies versions from one secret to another. Each version is authorized by its number, and each value as a payload of
 //! the destination.
 
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ impl SecretStore {
     /// The versions and labels of a secret in any mount with versions.
     ///
     /// # Errors
-    /// [`Fault::Absent`], or as an external store refuses.
+    /// [`Fault::Absent`], or an error from the external store.
     pub async fn history(authorization: &Authorization<'_, ReadMetadata>) -> Result<History, Refusal> {
         let now = authorization.worker().app.barrier.judged_at();
         if authorization.mount().is_local() {
@@ -72,7 +72,7 @@ impl SecretStore {
     ) -> Result<BTreeMap<u64, Authorization<'a, Read>>, Refusal> {
         let mut all: BTreeMap<u64, Authorization<'a, Read>> = BTreeMap::new();
         for number in numbers {
-            // Derived from one that is pinned already, it needs no second evaluation of the rules.
+            // Deriving from an already pinned authorization avoids evaluating the rules again.
             let basis = all.values().next().unwrap_or(read);
             let pinned = basis.reauthorize(Read::new(VersionSelector::Number(number), read.operation().reason))?;
             all.insert(number, pinned);
@@ -80,11 +80,11 @@ impl SecretStore {
         Ok(all)
     }
 
-    /// Opens the version that `read` names, as all earlier commands leave it. With `metadata` the labels come along, and with
-    /// `all` every other readable version.
+    /// Opens the version that `read` names, including the effects of all earlier commands. With `metadata` the labels
+    /// are included, and with `all` every other readable version.
     ///
     /// # Errors
-    /// The version has no value; the caller may not read another one; the values would not fit into the command.
+    /// The version has no value, the caller may not read another version, or the values do not fit in the command.
     pub fn take_versions(
         draft: &mut Draft<'_>,
         read: &Authorization<'_, Read>,
@@ -115,10 +115,10 @@ impl SecretStore {
         Ok(Versions { values, current, keep_numbers: all, labels, classification, cas: None })
     }
 
-    /// The same from an external store.
+    /// Like [`SecretStore::take_versions`], for an external store.
     ///
     /// # Errors
-    /// As [`SecretStore::take_versions`], or as the store refuses.
+    /// As [`SecretStore::take_versions`], or an error from the store.
     pub async fn fetch_versions(
         read: &Authorization<'_, Read>,
         metadata: Option<&Authorization<'_, ReadMetadata>>,
@@ -129,7 +129,7 @@ impl SecretStore {
             None => None,
         };
         let found = Self::read(read).await?;
-        // A store without versions has one.
+        // An unversioned store is treated as having version 1.
         let current = found.version.as_ref().map_or(1, |version| version.number);
         let others = history.iter().filter(|_| all).flat_map(|history| &history.readable);
         let others = Self::authorize_versions(read, others.copied().filter(|number| *number != current))?;
@@ -168,7 +168,7 @@ impl SecretStore {
     /// creates the secret.
     ///
     /// # Errors
-    /// It may not.
+    /// The caller may not set these labels.
     pub async fn check_labels(
         write: &Authorization<'_, Change>,
         labels: &BTreeMap<String, String>,

@@ -23,21 +23,21 @@ use keyward_state::Draft;
 use super::write::with_key;
 use super::{SecretStore, canonical_folder};
 
-/// How often a key is merged again because somebody else wrote meanwhile.
+/// Maximum number of times a key is merged again after a concurrent write.
 const MERGES_MAX: usize = 3;
 
 impl SecretStore {
-    /// Sends a change to an external store, after an audit record of the intent. The caller records the outcome.
+    /// Sends a change to an external store, after auditing the intent. The caller records the outcome.
     ///
     /// # Errors
-    /// The mount takes no changes now; `create` against `update`; as the store refuses.
+    /// The mount is closed for writes, the `create`/`update` check fails, or the store returns an error.
     pub async fn send(authorization: &Authorization<'_, Change>) -> Result<Changed, Refusal> {
         let (provider, worker) = (provider(authorization)?, authorization.worker());
         provider.check_writable()?;
         let _in_flight = register(authorization)?;
         Self::check_existence(authorization).await?;
         let cas = |cas: &Option<i64>| match *cas {
-            // The store checks that nobody created the secret since it was looked for.
+            // The store verifies that the secret was not created since the existence check.
             None | Some(0) if authorization.is_create_only() && authorization.mount().has_uris() => Ok(Some(0)),
             Some(_) if authorization.is_create_only() => Err(Fault::CasMismatch),
             // No version has a negative number.
@@ -72,10 +72,10 @@ impl SecretStore {
         send(authorization, &*provider, change).await
     }
 
-    /// Gives a secret in an external store the labels of its source, as a part of a copy.
+    /// Sets the source's labels on a secret in an external store, as part of a copy.
     ///
     /// # Errors
-    /// The caller may not: see [`SecretStore::check_labels`]. As the store refuses.
+    /// The caller is not permitted (see [`SecretStore::check_labels`]), or the store returns an error.
     pub async fn send_labels(
         write: &Authorization<'_, Change>,
         labels: &BTreeMap<String, String>,
@@ -87,11 +87,11 @@ impl SecretStore {
         send(write, &*provider, kv::Change::Describe { settings, patch: false }).await
     }
 
-    /// Records the outcome of a change in an external store. That of a success goes into the log, so that watchers on every node
-    /// learn of it.
+    /// Records the outcome of a change in an external store. A success goes through the Raft log, so that watchers on
+    /// every node see it.
     ///
     /// # Errors
-    /// The refusal in `outcome`, or that it cannot be recorded.
+    /// The error in `outcome`, or a failure to record it.
     pub async fn record_sent(
         authorization: &Authorization<'_, Change>,
         outcome: Result<Changed, Refusal>,
@@ -106,7 +106,7 @@ impl SecretStore {
     /// The configuration of an external store's mount: JSON text.
     ///
     /// # Errors
-    /// As the store refuses.
+    /// The store returns an error.
     pub async fn external_config(authorization: &Authorization<'_, ReadMetadata>) -> Result<Box<str>, Refusal> {
         timed(authorization, provider(authorization)?.config(authorization.worker())).await
     }
@@ -126,7 +126,7 @@ pub(super) async fn read(authorization: &Authorization<'_, Read>) -> Result<Valu
         authorization.facts().borrow_mut().version = Some(version.number);
     }
     if authorization.operation().key.is_some() && !value.data.expose().starts_with(b"{") {
-        return Err(Fault::Protocol("its value is no JSON object".into()).into());
+        return Err(Fault::Protocol("its value is not a JSON object".into()).into());
     }
     Ok(value)
 }
@@ -136,7 +136,7 @@ pub(super) async fn metadata(authorization: &Authorization<'_, ReadMetadata>) ->
 }
 
 pub(super) async fn list(authorization: &Authorization<'_, List>) -> Result<Vec<String>, Refusal> {
-    // The server's own listings go where the store's names lead.
+    // The server's own listings follow whatever names the store returns.
     if authorization.session().is_some() && canonical_folder(authorization.path()).is_none() {
         return Err(Fault::Absent.into());
     }
@@ -182,10 +182,10 @@ fn register<'a>(authorization: &Authorization<'a, Change>) -> Result<Option<Sent
     if now.kind == mount.kind { Ok(Some(in_flight)) } else { Err(Refusal::mount_closed()) }
 }
 
-/// No command carries the record of a change in an external store, so it is made durable before.
+/// No command carries the audit record of a change in an external store, so it is made durable first.
 async fn record_intent(authorization: &Authorization<'_, Change>) -> Result<(), Refusal> {
     let (worker, facts) = (authorization.worker(), authorization.facts());
-    // WHY: no command would fail if another node led by now, under other policies.
+    // Without a command, nothing would fail if another node had become leader with different policies.
     pep::confirm(worker, facts).await?;
     let recorded = worker.record(&facts.borrow(), EventOutcome::Intent, None);
     recorded.await?;
@@ -206,7 +206,8 @@ async fn send(
     Ok(changed)
 }
 
-/// Reads the other keys, and writes all of them unless somebody else wrote meanwhile. They never leave the store.
+/// Sets one key by read-modify-write, with check-and-set against concurrent writes. The other keys are never returned
+/// to the caller.
 async fn set_key(
     authorization: &Authorization<'_, Change>,
     provider: &dyn Provider,

@@ -12,11 +12,11 @@ use keyward_core::authorization::secret::ReadMetadata;
 use keyward_core::error::Refusal;
 
 impl SecretStore {
-    /// The sorted names in a folder of any mount; none if it is empty. Those of subfolders end with a slash. A recursive listing,
-    /// which external stores do not have, has the relative paths of secrets only.
+    /// Returns the sorted names in a folder of any mount. Subfolders end with a slash. A recursive listing, which
+    /// external stores do not support, returns only the relative paths of secrets.
     ///
     /// # Errors
-    /// Sealed, a row cannot be read, or as an external store refuses.
+    /// The node is sealed, a row cannot be read, or the external store returns an error.
     pub async fn list(authorization: &Authorization<'_, List>) -> Result<Vec<String>, Refusal> {
         let names = match (canonical_folder(authorization.path()), authorization.operation()) {
             _ if !authorization.mount().is_local() => match external::list(authorization).await {

@@ -1,5 +1,5 @@
-//! Facts about a secret that a decision needs. They come before any authorization, so they must never reach a caller. Clippy
-//! refuses each use that does not say which decision it serves.
+//! Lookups that authorization decisions need. They run before any authorization, so their results must never reach a
+//! caller. Clippy rejects every use that does not state which decision it serves.
 
 use keyward_cedar::Attributes;
 use keyward_core::error::Refusal;

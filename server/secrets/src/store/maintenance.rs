@@ -25,14 +25,14 @@ pub struct ImportedRecord<'a> {
     pub metadata: Imported,
     /// The values of other versions, in their stored form.
     pub values: &'a BTreeMap<u64, SecretBytes>,
-    /// Where it comes from.
+    /// The source of the secret.
     pub origin: Origin<'a>,
 }
 
 /// The source of an imported secret.
 #[derive(Debug)]
 pub enum Origin<'a> {
-    /// The external store of the mount. Versions whose values it does not give count as destroyed.
+    /// The mount's external store. Versions whose values it does not return count as destroyed.
     ExternalStore,
     /// A snapshot of Vault.
     Snapshot {
@@ -43,14 +43,14 @@ pub enum Origin<'a> {
     },
 }
 
-/// The author of a change to an imported secret.
+/// The authors of the changes to an imported secret.
 #[derive(Debug, Default)]
 pub struct Authors {
-    /// The last change.
+    /// The author of the last change.
     pub updated_by: Option<Arc<Attribution>>,
-    /// By version.
+    /// The creator of each version.
     pub created_by: BTreeMap<u64, Arc<Attribution>>,
-    /// By version.
+    /// The author of each version's deletion.
     pub deleted_by: BTreeMap<u64, Arc<Attribution>>,
 }
 
@@ -81,7 +81,7 @@ impl SecretStore {
                     (None, Origin::Snapshot { partial: true, .. }) => continue,
                     (None, Origin::Snapshot { .. }) => {
                         return Err(Refusal::malformed(format!(
-                            "the value of version {} did not come",
+                            "the value of version {} is missing",
                             version.number
                         )));
                     }
@@ -163,7 +163,7 @@ impl SecretStore {
         MountWalk(Walk::of(operator.mount(), Table::Entries))
     }
 
-    /// The same for KV version 2.
+    /// Starts a walk through the secrets of a KV version 2 mount.
     pub fn walk_records(operator: OperatorAuthorization) -> MountWalk {
         MountWalk(Walk::of(operator.mount(), Table::Secrets))
     }
@@ -220,7 +220,7 @@ impl SecretStore {
     /// returns nothing, so it needs no authorization.
     ///
     /// # Errors
-    /// A blob cannot be read or does not open.
+    /// A blob cannot be read or decrypted.
     pub fn rewrap(draft: &mut Draft<'_>, table: Table, row: &Opened) -> Result<(), Refusal> {
         if table != Table::Secrets {
             return Ok(());

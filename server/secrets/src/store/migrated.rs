@@ -1,5 +1,5 @@
-//! The local rows of a mount that is migrated from an external store. While the mount may go back, the store tracks which secrets
-//! changed here and which were removed.
+//! The local rows of a mount migrated from an external store. As long as the mount can be switched back, local changes
+//! and removals are tracked.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ impl SecretStore {
     /// Whether a local version has this value. The local value does not leave the store.
     ///
     /// # Errors
-    /// The version has no value, or it does not open.
+    /// The version has no value, or it cannot be decrypted.
     pub fn has_value(
         worker: &Worker,
         operator: OperatorAuthorization,
@@ -85,8 +85,8 @@ impl SecretStore {
         Ok(from_stored(stored))
     }
 
-    /// Why an external store, which keeps no attributes, would protect a secret less than this server does. With
-    /// `rules_read_attributes`, any attribute may be what a rule forbids by.
+    /// Returns the reason why an external store, which has no attributes, would protect a secret less than this server
+    /// does. With `rules_read_attributes`, a rule may depend on any attribute.
     pub fn export_conflict(attributes: &Attributes, rules_read_attributes: bool) -> Option<&'static str> {
         if attributes.egress_only {
             Some("is egressOnly, which the store cannot enforce")
@@ -111,7 +111,7 @@ impl SecretStore {
             || rows::open_record(&keys, &row, SecretRecord::decode_unattributed)?.attributes != Attributes::UNSET)
     }
 
-    /// Notes that the external store has a secret as `exported` says, unless it changed here meanwhile.
+    /// Marks a secret as matching the external store, unless it has changed locally since `exported` was read.
     ///
     /// # Errors
     /// The row cannot be read.
@@ -127,7 +127,7 @@ impl SecretStore {
         }
     }
 
-    /// Removes the local copy of a secret, without an event and without a note for the way back.
+    /// Removes the local copy of a secret, without an event and without tracking the removal.
     ///
     /// # Errors
     /// A row cannot be read.
@@ -135,7 +135,7 @@ impl SecretStore {
         rows::erase(draft, rows::records(operator.mount()), path)
     }
 
-    /// Starts or stops noting which secrets of a mount are removed.
+    /// Starts or stops tracking which secrets of a mount are removed.
     ///
     /// # Errors
     /// The row cannot be read.
@@ -148,7 +148,7 @@ impl SecretStore {
         }?)
     }
 
-    /// The noted removals, by path.
+    /// The tracked removals, by path.
     ///
     /// # Errors
     /// Sealed, or a row cannot be read.

@@ -1,4 +1,4 @@
-//! The one spelling of a secret's path.
+//! The canonical form of a secret's path.
 
 use keyward_core::error::Refusal;
 
@@ -10,10 +10,10 @@ pub fn canonical(path: &str) -> Result<(), Refusal> {
     if path.is_empty() || path.split('/').any(str::is_empty) { Err(Refusal::Absent) } else { Ok(()) }
 }
 
-/// A folder without its slash; empty for the whole mount. `None` if nothing can be stored below it.
+/// Returns a folder without its trailing slash, empty for the whole mount. `None` if nothing can be stored below it.
 ///
-/// WHY: the policy judged the path as it came. An escaped slash is an empty segment of it, and not another name for the folder
-/// around it.
+/// The policy was evaluated on the path as received. An escaped slash is an empty segment of that path, not another
+/// name for the enclosing folder.
 pub fn canonical_folder(path: &str) -> Option<&str> {
     let folder = path.strip_suffix('/').unwrap_or(path);
     (path.is_empty() || canonical(folder).is_ok()).then_some(folder)

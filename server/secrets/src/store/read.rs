@@ -18,7 +18,7 @@ use keyward_core::error::Refusal;
 /// A version of a KV version 2 secret that this server stores.
 #[derive(Debug)]
 pub struct FoundVersion {
-    /// The secret, without who changed it.
+    /// The secret's record, without attribution.
     pub record: SecretRecord,
     /// The version.
     pub version: Version,
@@ -117,7 +117,7 @@ impl SecretStore {
     /// The metadata of a secret in an external store or in a KV version 2 mount of this server.
     ///
     /// # Errors
-    /// [`Fault::Absent`], or as the store refuses.
+    /// [`Fault::Absent`], or an error from the store.
     pub async fn metadata(authorization: &Authorization<'_, ReadMetadata>) -> Result<Metadata, Refusal> {
         if !authorization.mount().is_local() {
             return external::metadata(authorization).await;

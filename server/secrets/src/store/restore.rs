@@ -35,7 +35,7 @@ use keyward_core::error::Refusal;
 
 /// Secrets that are read from the backup at once.
 const PAGE: usize = 16;
-/// Secrets that the report names, for each result. It counts all.
+/// Maximum number of secrets that the report lists per result. All are counted.
 const NAMED_MAX: u64 = 1000;
 
 /// A KV mount in an opened backup.
@@ -91,7 +91,7 @@ impl SecretStore {
         (top, only_below): (&str, bool),
         dry_run: bool,
     ) -> Result<RestoreReport, Refusal> {
-        // A fault of the backup must not count as damage of this node.
+        // An error in the backup must not count as damage on this node.
         fn unreadable<E>(_: E) -> Refusal {
             Refusal::malformed("a row of the backup does not decrypt; use another backup")
         }

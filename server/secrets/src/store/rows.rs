@@ -38,14 +38,14 @@ pub(super) fn tree_of(mount: &Mount) -> Tree {
     if mount.kind == KV2 { records(mount.id) } else { entries(mount.id) }
 }
 
-/// The names among which the secret of an authorization is.
+/// The name tree that contains the secret of an authorization.
 pub(super) fn tree<O>(authorization: &Authorization<'_, O>) -> Result<Tree, Refusal> {
     let mount = authorization.mount();
     match &*mount.kind {
         KV2 => Ok(records(mount.id)),
         "cubbyhole" => Ok(entries(authorization.session().ok_or(Refusal::Unauthenticated)?.token.cubbyhole)),
         _ if mount.is_local() => Ok(entries(mount.id)),
-        _ => Err(Refusal::internal("the rows of an external store were asked for")),
+        _ => Err(Refusal::internal("the rows of an external store were requested")),
     }
 }
 
@@ -54,11 +54,11 @@ pub(super) struct Found<'a> {
     pub(super) record: SecretRecord,
     head: Option<u64>,
     blob: Option<VersionBlob>,
-    /// Sees the state in which the record was found, until a reader is asked for again.
+    /// Reads the snapshot in which the record was found. Valid until a reader is requested again.
     state: &'a Reader,
 }
 
-/// How much of a record is decoded: [`SecretRecord::decode`], or without who changed it, which is faster.
+/// A record decoder: [`SecretRecord::decode`], or the faster one that skips attribution.
 pub(super) type Decode = fn(&[u8]) -> Result<SecretRecord, RecordError>;
 
 /// The record at a path, in the committed state.
@@ -76,7 +76,7 @@ pub(super) fn find<'a>(
     Ok(Some(Found { record, head: opened.head, blob, state }))
 }
 
-/// The same without the blob.
+/// Like [`find`], without the blob.
 pub(super) fn record(worker: &Worker, mount: Id, path: &str, decode: Decode) -> Result<Option<SecretRecord>, Refusal> {
     let keys = worker.app.barrier.keyring()?;
     let row = worker.reader().row(Table::Secrets, &records(mount).key(&keys, path)).map_err(storage)?;
@@ -106,7 +106,7 @@ impl Found<'_> {
         let blob = if self.head == Some(version.blob) {
             self.blob.as_ref()
         } else {
-            // WHY: not from a newer state, which may have erased it meanwhile.
+            // Read from the same snapshot, since a newer state may have erased the blob.
             fetched = self.state.version(version.blob).map_err(storage)?;
             fetched.as_ref()
         };
@@ -123,7 +123,7 @@ pub(super) fn open_blob(
     keys.open_version(record.id, version.number, &blob.wrapped, &blob.payload)
 }
 
-/// The value of a version as all earlier commands leave it, in its stored form.
+/// The value of a version in its stored form, including the effects of all earlier commands.
 pub(super) fn open_in(draft: &mut Draft<'_>, record: &SecretRecord, version: &Version) -> Result<SecretBytes, Refusal> {
     draft.version(record.id, version.number, version.blob)?.ok_or_else(|| no_blob(version))
 }
@@ -158,7 +158,7 @@ pub(super) fn demand_format(draft: &mut Draft<'_>, attributes: &Attributes) -> R
     if *attributes == Attributes::UNSET { Ok(()) } else { formats::demand(draft, ATTRIBUTES_FORMAT) }
 }
 
-/// The record at a path as all earlier commands leave it, with its row key.
+/// The record at a path and its row key, including the effects of all earlier commands.
 pub(super) fn current(
     draft: &mut Draft<'_>,
     mount: Id,

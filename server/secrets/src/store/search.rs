@@ -19,7 +19,7 @@ use keyward_core::error::Refusal;
 
 /// Secrets and folders of one mount that one request examines.
 const EXAMINED_MAX: usize = 20_000;
-/// Of these, how many before other requests get a turn.
+/// Number examined before yielding to other requests.
 const BATCH: usize = 128;
 /// Requests that one search sends to an external store.
 const STORE_REQUESTS_MAX: usize = 100;
@@ -83,7 +83,7 @@ impl SecretStore {
     /// Searches one mount from a position on. Returns the position at which the next request continues, if there may be more.
     ///
     /// # Errors
-    /// A row cannot be read, or as an external store refuses.
+    /// A row cannot be read, or the external store returns an error.
     pub async fn search(
         authorizer: Authorizer<'_>,
         query: &SearchQuery,

@@ -1,4 +1,4 @@
-//! The name of the secret that an event is about.
+//! Resolves an event to the path of its secret.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ fn locate(worker: &Worker, record_keys: &[Vec<u8>], index_rows: &[Row]) -> Resul
     let (keys, tables, reader) = (worker.app.barrier.keyring()?, worker.tables()?, worker.reader());
     let mut secrets = Vec::new();
     let mut add = |row: &Row| {
-        // A row that does not open was sealed with a retired key: its event has no path.
+        // A row that cannot be decrypted was sealed with a retired key, so its event has no path.
         if let Ok(opened) = open(&keys, Table::SecretIds, row)
             && let Some((mount, path)) = rows::location(opened.body.expose())
             && let Some(found) = tables.mounts.iter().find(|found| found.id == mount)

@@ -1,5 +1,5 @@
-//! Changes of the secrets that this server stores. Each becomes part of a command: it reads the record as all earlier commands
-//! leave it, and writes the record after the change.
+//! Changes to locally stored secrets. Each becomes part of a command: it reads the record, including the effects of all
+//! earlier commands, and writes the updated record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub enum ChangeError {
     Exists,
     /// The version to be patched is deleted or destroyed: its metadata as JSON text.
     CurrentRemoved(Box<str>),
-    /// A compare-and-swap or a limit.
+    /// A check-and-set failed or a limit was exceeded.
     Kv(KvError),
     /// The status of a version or an alias does not allow it.
     Lifecycle(LifecycleError),
@@ -83,11 +83,11 @@ impl SecretStore {
         Ok(applied)
     }
 
-    /// Checks `create` against `update` ahead of a change, for requests that decide all their operations before the first runs.
-    /// The change checks it again.
+    /// Checks `create` against `update` ahead of a change, for requests that authorize all their operations before the
+    /// first runs. The change checks it again.
     ///
     /// # Errors
-    /// [`Refusal::Denied`], or as an external store refuses.
+    /// [`Refusal::Denied`], or an error from the external store.
     pub async fn check_existence(authorization: &Authorization<'_, Change>) -> Result<(), Refusal> {
         if !authorization.depends_on_existence() {
             return Ok(());
@@ -104,7 +104,8 @@ pub(super) async fn exists(authorization: &Authorization<'_, Change>) -> Result<
     }
 }
 
-/// A write to a mount that was closed, moved or removed since the decision would end where nobody reads.
+/// Checks that the mount was not closed, moved or removed since authorization. Otherwise the write would be
+/// unreachable.
 pub(super) fn check_mount<O>(draft: &mut Draft<'_>, authorization: &Authorization<'_, O>) -> Result<(), Refusal> {
     let mount = authorization.mount();
     let is_same = authorization.mounts_generation().is_some_and(|generation| draft.stands(Table::Mounts, generation));
@@ -205,7 +206,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The record as all earlier commands leave it, with its row key.
+    /// The record and its row key, including the effects of all earlier commands.
     pub(super) fn current(&self, draft: &mut Draft<'_>) -> Result<Option<(Vec<u8>, SecretRecord)>, Refusal> {
         Ok(rows::current(draft, self.mount, self.path)?.filter(|(_, record)| is_named(self.authorization, record)))
     }
@@ -222,7 +223,8 @@ impl Writer<'_> {
         let custom_metadata = Some(CustomMetadata::Replace(labels.clone()));
         let change = MetadataChange { custom_metadata, metadata_cas: Some(0), ..MetadataChange::default() };
         let mut record = self.new_record(draft, &change)?;
-        // A team alone puts no format in use that an older release cannot read: it stays a label until one is.
+        // An owner team alone does not trigger a format that older releases cannot read. It remains a label until that
+        // format is in use.
         let is_plain = attributes.classification == Attributes::UNSET.classification;
         if !is_plain || formats::in_use(draft)? >= rows::ATTRIBUTES_FORMAT {
             super::lifecycle::demand_attributes(draft)?;
@@ -372,7 +374,7 @@ pub(super) fn with_key(object: &SecretBytes, key: &str, value: &SecretBytes) -> 
     Ok(with_entry(object.expose(), key, value))
 }
 
-/// Removes a KV version 2 secret, so that watchers and the way back of a migration learn of it.
+/// Removes a KV version 2 secret, notifies watchers, and tracks the removal in case a migration is switched back.
 pub(super) fn remove(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<(), Refusal> {
     if !rows::exists_in(draft, rows::records(mount), path)? {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The paths of KV version 1, answered by whoever keeps the secrets.
+//! KV version 1 endpoints, served by the mount's provider.
 
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
@@ -16,7 +16,7 @@ use crate::engines::kv1::{list, with_lease};
 use crate::store::SecretStore;
 use crate::store::canonical;
 
-/// The family.
+/// The KV version 1 endpoints of an external mount.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "store.kv1.read",

@@ -1,4 +1,4 @@
-//! The paths of KV version 2, answered by whoever keeps the secrets.
+//! KV version 2 endpoints, served by the mount's provider.
 
 use keyward_kv::subkeys;
 use keyward_model::event::EventKind;
@@ -25,7 +25,7 @@ use keyward_core::error::Refusal;
 use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, authorized_change, key_path};
 use crate::store::SecretStore;
 
-/// What answers at every other path.
+/// The fallback for all other paths.
 pub const OTHER: Endpoint = Endpoint { name: "store.kv2.other", ..kv2::OTHER };
 
 const READ: Endpoint =
@@ -37,7 +37,7 @@ const fn told_as(kind: EventKind, action: &'static str) -> Told {
     Told::secret(kind, action, "kv2")
 }
 
-/// The family.
+/// The KV version 2 endpoints of an external mount.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "store.kv2.data.read",
@@ -152,7 +152,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
 fn authorized_read<'a>(context: &Context<'a>) -> Result<Authorization<'a, Read>, Refusal> {
     let authorization = context.authorization::<Read>()?;
     if matches!(&authorization.operation().version, VersionSelector::Alias(name) if name != "current") {
-        return Err(Refusal::malformed("this mount's secrets stand in another store, which has no aliases"));
+        return Err(Refusal::malformed("this mount's secrets are in an external store, which has no aliases"));
     }
     Ok(authorization)
 }
@@ -199,7 +199,7 @@ async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refus
     let answer = match fetch(context, &authorization).await? {
         Ok(Value { data, metadata, .. }) => {
             let tree =
-                subkeys::of(data.expose(), depth).map_err(|_| Fault::Protocol("its value is no JSON object".into()))?;
+                subkeys::of(data.expose(), depth).map_err(|_| Fault::Protocol("its value is not a JSON object".into()))?;
             let metadata = metadata.as_deref().unwrap_or("null").as_bytes();
             Answer::json(object(&[("metadata", metadata), ("subkeys", &tree)]))
         }
@@ -208,7 +208,7 @@ async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refus
     Ok(context.with_parameter_warnings(answer, &SUBKEYS))
 }
 
-/// An object of members whose values are JSON texts.
+/// Builds a JSON object from members whose values are already serialised.
 fn object(members: &[(&str, &[u8])]) -> Vec<u8> {
     let mut out =
         Vec::with_capacity(members.iter().map(|(name, value)| name.len() + value.len() + 4).sum::<usize>() + 2);
@@ -254,7 +254,7 @@ async fn write(context: &Context<'_>, path: &str, fields: &[Field]) -> Result<An
     Ok(context.remember(context.with_parameter_warnings(answer, fields)).await)
 }
 
-/// The answer to a patch of what is not there, or not any more.
+/// Builds the response to a failed patch, handling a missing, deleted or destroyed secret.
 fn patched_nothing(refusal: Refusal) -> Result<Answer, Refusal> {
     match gone(&refusal) {
         Some(shown) => Ok(Answer::raw(404, shown.as_bytes().to_vec())),

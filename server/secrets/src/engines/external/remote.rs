@@ -1,4 +1,4 @@
-//! OpenBao and HashiCorp Vault as providers: each request goes to the store, and nothing of it is kept.
+//! OpenBao and HashiCorp Vault as providers. Every request is forwarded to the store, and nothing is cached.
 
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::settings::Settings;
 
-/// The stores that are asked here.
+/// Names of the stores that this module handles.
 const NAMES: [&str; 2] = ["openbao", "hashicorp"];
 /// OpenBao.
 pub(super) static OPENBAO: Elsewhere = Elsewhere {
@@ -41,11 +41,11 @@ pub(super) static HASHICORP: Elsewhere = Elsewhere {
 /// The store of a mount, for all threads of this node.
 struct Remote {
     vault: Vault,
-    /// Whether it did not answer when it was last asked.
+    /// Whether the last request to the store failed.
     troubled: AtomicBool,
-    /// Since when, and why.
+    /// When the failures began, and their cause.
     trouble: Mutex<Option<(Timestamp, Box<str>)>>,
-    /// How many stores of this node are in trouble.
+    /// Number of failing stores on this node.
     failing: Arc<AtomicU64>,
 }
 
@@ -63,16 +63,16 @@ struct Store {
     mount: Arc<Mount>,
 }
 
-/// Who keeps the secrets of a mount.
+/// Returns the provider of a mount.
 pub(super) fn provider(worker: &Worker, mount: &Arc<Mount>) -> Result<Rc<dyn Provider>, Refusal> {
     Ok(Rc::new(Store { remote: remote(worker, mount)?, mount: Arc::clone(mount) }))
 }
 
 fn remote(worker: &Worker, mount: &Mount) -> Result<Arc<Remote>, Refusal> {
     worker.app.state::<Kept>().get(worker, mount, |settings| {
-        // A restore drops what is kept, so every use comes here during the pause.
+        // A restore clears the cache, so every use reaches this check during the pause.
         pause::refuse(worker)?;
-        // They worked when they were set; `strict` may have come since.
+        // The settings worked when they were saved, but `strict` may have been enabled since.
         let vault = connect(worker, &Settings::decode(&settings)?)
             .map_err(|_| Fault::Unavailable("its settings do not work any more: `keyward secrets store` says why"))?;
         let failing = Arc::clone(&worker.app.state::<Kept>().failing);
@@ -86,7 +86,7 @@ fn connect(worker: &Worker, settings: &Settings) -> Result<Vault, Fault> {
 }
 
 impl Store {
-    /// Notes whether the store answered.
+    /// Runs a request and records whether the store responded.
     fn ask<'a, T>(&'a self, worker: &'a Worker, asked: impl Future<Output = Result<T, Fault>> + 'a) -> Reply<'a, T> {
         Box::pin(async move {
             let came = asked.await;
@@ -97,7 +97,7 @@ impl Store {
 }
 
 impl Remote {
-    /// Logs when a store begins to fail, and when it answers again.
+    /// Logs when a store starts failing and when it recovers.
     fn note(&self, mount: &Mount, now: Timestamp, fault: Option<&Fault>) {
         let fault = fault.filter(|fault| {
             matches!(fault, Fault::Forbidden(_) | Fault::Unavailable(_) | Fault::Unconfirmed(_) | Fault::Protocol(_))
@@ -113,11 +113,11 @@ impl Remote {
         match fault {
             Some(fault) => {
                 self.failing.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(mount = %mount.path, error = %fault, "secrets of a mount cannot be had from its store")
+                tracing::warn!(mount = %mount.path, error = %fault, "the store of a mount is failing")
             }
             None => {
                 self.failing.fetch_sub(1, Ordering::Relaxed);
-                tracing::info!(mount = %mount.path, "the store of a mount answers again");
+                tracing::info!(mount = %mount.path, "the store of a mount has recovered");
             }
         }
     }
@@ -163,7 +163,8 @@ impl Provider for Store {
     }
 }
 
-/// Keeps the sessions at all stores while nobody needs them: a token that somebody made for Keyward would end for good.
+/// Renews the sessions at all stores even when idle. A token that an operator created for Keyward would otherwise
+/// expire permanently.
 pub async fn keep_sessions(worker: &Worker) -> Result<(), Refusal> {
     if worker.app.barrier.is_sealed() || pause::is_paused(worker)? {
         return Ok(());
@@ -180,7 +181,7 @@ pub async fn keep_sessions(worker: &Worker) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Finds out whether the settings in a request work, by a log-in and a look at the store's mount.
+/// Validates the settings in a request by logging in and querying the store's mount.
 async fn settle(
     context: &Context<'_>,
     mount: Option<&Arc<Mount>>,
@@ -200,8 +201,8 @@ async fn settle(
     let engine = found.map_err(|fault| refused(&fault))?;
     if vault.ask_engine().await.is_err() {
         return Err(Refusal::malformed(
-            "the store took these credentials once and not again: Keyward logs in anew after each start, so give it a secret \
-             id without a limit of uses",
+            "the store accepted these credentials only once: Keyward logs in again after each start, so give it a secret \
+             id without a use limit",
         ));
     }
     vault.end_session().await;
@@ -213,7 +214,8 @@ async fn settle(
     Ok(Settled { kind, version, settings: settings.encode()? })
 }
 
-/// What an operator is told whose settings do not work. Not by the codes of reads: nothing is worth a second try as it is.
+/// Converts a fault into the error for settings that do not work. It does not use the error codes of reads, since
+/// retrying unchanged is pointless.
 fn refused(fault: &Fault) -> Refusal {
     match fault {
         Fault::Invalid(why) => Refusal::malformed(format!("nothing was changed: {why}")),
@@ -221,13 +223,13 @@ fn refused(fault: &Fault) -> Refusal {
     }
 }
 
-/// The settings of a mount and how its store is just now.
+/// Returns a mount's settings and the current status of its store.
 async fn show(context: &Context<'_>, mount: &Arc<Mount>) -> Result<serde_json::Value, Refusal> {
     let worker = context.worker;
     let settings = Settings::decode(&elsewhere::settings(worker, mount)?)?;
     let mut shown = settings.shown();
     if pause::is_paused(worker)? {
-        shown["state"] = json!({ "ready": false, "error": "not asked before `keyward operator resume`" });
+        shown["state"] = json!({ "ready": false, "error": "not contacted before `keyward operator resume`" });
         return Ok(shown);
     }
     if let Err(fault) = connect(worker, &settings) {

@@ -1,4 +1,4 @@
-//! How a mount reaches its store: what a request says, what is kept sealed, what is shown.
+//! Connection settings of an external store: parsing from a request, encrypted storage, and display.
 
 use std::fmt;
 
@@ -11,19 +11,19 @@ use serde_json::{Value, json};
 use keyward_core::error::Refusal;
 use keyward_peers::secret_text;
 
-/// Where AppRole is mounted in most stores.
+/// Default mount path of the AppRole auth method.
 const AUTH_MOUNT: &str = "approle";
 
-/// What is kept of a store. The credentials are wiped with it.
+/// The stored settings of an external store. The credentials are wiped on drop.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Settings {
-    /// Its address, or several that lead to the same data, divided by commas.
+    /// The store's address, or a comma-separated list of addresses that serve the same data.
     address: String,
     /// The path of its KV engine.
     mount: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     namespace: Option<String>,
-    /// The certificates of its authority, as PEM.
+    /// Its CA certificates, as PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca_cert: Option<String>,
     /// The version of its KV engine, once it is known.
@@ -47,13 +47,13 @@ enum Auth {
 /// The members of `store`.
 const KNOWN: [&str; 8] = ["address", "mount", "namespace", "ca_cert", "auth_mount", "role_id", "secret_id", "token"];
 
-/// What a request says.
+/// The `store` object of a request.
 struct Given<'a>(Object<'a>);
 
 impl Given<'_> {
     fn text(&self, name: &str) -> Result<Option<String>, Refusal> {
         let Some(raw) = self.0.get(name).filter(|raw| raw.kind() != Kind::Null) else { return Ok(None) };
-        let text = raw.string().ok_or_else(|| Refusal::malformed(format!("`store.{name}` must be a text")))?;
+        let text = raw.string().ok_or_else(|| Refusal::malformed(format!("`store.{name}` must be a string")))?;
         Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty()))
     }
 
@@ -63,13 +63,13 @@ impl Given<'_> {
 }
 
 impl Settings {
-    /// The settings that `store`, a JSON object, asks for. What it does not say is as it was `before`.
+    /// Parses the JSON object `store`. Omitted members keep their values from `before`.
     ///
     /// # Errors
-    /// Something is missing, not known or contradicts itself.
+    /// A member is missing, unknown or conflicts with another.
     pub(super) fn read(store: &str, before: Option<Self>) -> Result<Self, Refusal> {
         let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
-        let given = Given(given.ok_or_else(|| Refusal::malformed("`store` must say where the secrets stand"))?);
+        let given = Given(given.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?);
         if let Some((name, _)) = given.0.members().find(|(name, _)| !KNOWN.contains(&&**name)) {
             let known = KNOWN.join("`, `");
             return Err(Refusal::malformed(format!("`store` has no member `{name}`; it has `{known}`")));
@@ -88,7 +88,7 @@ impl Settings {
         };
         let goes_elsewhere = address.as_ref().is_some_and(|address| *address != before.address)
             || ca_cert.as_ref().is_some_and(|ca_cert| Some(ca_cert) != before.ca_cert.as_ref());
-        // WHY: whoever may change a mount could else have the credentials sent to a server of their own.
+        // Otherwise anyone allowed to change a mount could redirect the credentials to their own server.
         if goes_elsewhere && auth.is_none() {
             return Err(Refusal::malformed(
                 "credentials are sent only to the address that they were given for: give them with the new address or \
@@ -105,20 +105,20 @@ impl Settings {
         })
     }
 
-    /// Reads what [`Settings::encode`] wrote.
+    /// Decodes the output of [`Settings::encode`].
     ///
     /// # Errors
-    /// It is something else.
+    /// The data is malformed.
     pub(super) fn decode(body: &SecretBytes) -> Result<Self, Refusal> {
         serde_json::from_slice(body.expose()).map_err(|error| Refusal::damaged("settings of a store", error))
     }
 
-    /// As they are kept.
+    /// Serialises the settings for storage.
     ///
     /// # Errors
     /// None in practice: plain data always serialises.
     pub(super) fn encode(&self) -> Result<SecretBytes, Refusal> {
-        // Room for all, so that nothing is left behind in smaller buffers.
+        // Reserve enough up front, so that reallocation leaves no credentials in freed buffers.
         let texts = self.address.len() + self.mount.len() + self.ca_cert.as_ref().map_or(0, String::len);
         let room = 1024 + 6 * (texts + self.namespace.as_ref().map_or(0, String::len) + self.auth.length());
         let mut out = SecretBytes::new(Vec::with_capacity(room));
@@ -126,7 +126,7 @@ impl Settings {
         Ok(out)
     }
 
-    /// For the client. `strict`: whether only `https` will do.
+    /// Returns the client settings. `strict` requires `https`.
     pub(super) fn client(&self, strict: bool) -> vault::Settings {
         let engine = match self.version {
             1 => Some(Engine::V1),
@@ -154,7 +154,7 @@ impl Settings {
         }
     }
 
-    /// Without credentials.
+    /// Returns the settings for display, without credentials.
     pub(super) fn shown(&self) -> Value {
         let auth = match &self.auth {
             Auth::Token(_) => json!({ "method": "token" }),
@@ -174,7 +174,7 @@ impl Settings {
 }
 
 impl Auth {
-    /// `None` where the request says nothing of it.
+    /// Returns `None` if the request has no auth settings.
     fn read(given: &Given<'_>, before: Option<&Self>) -> Result<Option<Self>, Refusal> {
         let (mount, role_id) = (given.text("auth_mount")?, given.text("role_id")?);
         let (secret_id, token) = (given.secret("secret_id")?, given.secret("token")?);
@@ -211,7 +211,7 @@ impl Auth {
     }
 }
 
-/// Without credentials.
+/// Omits the credentials.
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Settings").field("address", &self.address).finish_non_exhaustive()

@@ -1,4 +1,4 @@
-//! Secrets that come from a Vault, with all their versions.
+//! Import of secrets from Vault, with all their versions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +71,8 @@ fn imported(secret: &Secret) -> Imported {
     }
 }
 
-/// The id of a client without an entity is longer than what is kept here: a digest of it tells clients apart as well.
+/// Converts an author. The id of a client without an entity is too long to store, so a digest of it distinguishes
+/// clients instead.
 fn attribution(author: Option<&Author>) -> Option<Arc<Attribution>> {
     let Author { actor, operation, client } = author?;
     let deeds = [Deed::Create, Deed::Patch, Deed::Delete, Deed::Undelete, Deed::Destroy];

@@ -14,7 +14,7 @@ use crate::store::SecretStore;
 /// `LIST metadata/<folder>`, `SCAN metadata/<folder>`.
 ///
 /// # Errors
-/// Nothing there.
+/// The folder is empty or does not exist.
 pub(super) async fn names(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&METADATA)?;
     let names = listing::cut(context, SecretStore::list(&context.authorization::<List>()?).await?)?;
@@ -26,10 +26,10 @@ pub(super) async fn names(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::json(out), &METADATA))
 }
 
-/// The same with the metadata that the caller may read.
+/// Like [`names`], with the metadata that the caller may read.
 ///
 /// # Errors
-/// Nothing there.
+/// The folder is empty or does not exist.
 pub(super) async fn detailed(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&DETAILED_METADATA)?;
     let authorization = context.authorization::<List>()?;
@@ -46,7 +46,7 @@ pub(super) async fn detailed(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::json(out), &DETAILED_METADATA))
 }
 
-/// A list of nothing is 404, a scan of nothing an empty answer.
+/// Returns the response for an empty result: 404 for a list, an empty object for a scan.
 fn nothing(context: &Context<'_>, names: &[String]) -> Option<Result<Answer, Refusal>> {
     if !names.is_empty() {
         return None;
