@@ -302,6 +302,10 @@ pub async fn take(worker: &Worker, peer: u64, text: &[u8]) -> Result<(), NotTake
     keep(worker, row.node, &head).await
 }
 
+/// Stores the head of a stream of `node`.
+///
+/// # Errors
+/// [`HeadError`].
 pub async fn keep(worker: &Worker, node: Id, head: &SignedHead) -> Result<(), NotTaken> {
     let Some(incarnation) = incarnation_of(node, &head.stream) else { return Err(NotTaken::Foreign) };
     let barrier = &worker.app.barrier;

@@ -151,7 +151,7 @@ async fn admit(worker: &Worker, source: IpAddr, presented: &Presented<'_>, facts
     presented.stranger.recognise();
     if row.expires <= app.barrier.judged_at() {
         let text =
-            format!("the join token expired at {}: make a new one with `keyward operator join-token`", row.expires);
+            format!("the join token ended at {}: make a new one with `keyward operator join-token`", row.expires);
         return Ok(Answer::refused(Why::Expired, text));
     }
     let Ok(said) = serde_json::from_slice::<Join>(presented.body.expose()) else {
