@@ -1,7 +1,7 @@
-//! AppRole: machines log in with a role id, which is no secret, and a secret id, which is.
+//! The AppRole auth method: machines log in with a role ID, which is not secret, and a secret ID, which is.
 //!
-//! Reading order: [`role`] and [`secret_id`] (what they are), [`rows`] (where they are kept), `roles`, `settings` and
-//! `secret_ids` (their endpoints), `login`.
+//! [`role`] and [`secret_id`] define the data and [`rows`] stores it. `roles`, `settings`, `secret_ids` and `login` are
+//! the endpoints.
 
 mod role;
 
@@ -30,7 +30,7 @@ use keyward_core::pipeline::endpoint::Told;
 use keyward_core::pipeline::login::Holders;
 use keyward_core::pipeline::login::is_name;
 
-/// The log-in method.
+/// The AppRole auth method.
 pub static ENGINE: Engine = Engine {
     kind: "approle",
     endpoints: &[ENDPOINTS, settings::ENDPOINTS],
@@ -150,7 +150,7 @@ const WRITES: Endpoint = Endpoint {
     ..Endpoint::WRITE
 };
 
-/// The name of a role in a path below the mount.
+/// Extracts the role name from a mount-relative path.
 fn role_in(path: &str) -> Option<&str> {
     path.strip_prefix("role/")?.split('/').next()
 }

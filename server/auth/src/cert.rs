@@ -1,6 +1,7 @@
-//! TLS certificates: a machine logs in with the client certificate of its connection.
+//! The TLS certificate auth method: a machine logs in with the client certificate of its connection.
 //!
-//! Reading order: `config`, `role`, `crl`, `leaf` (what a certificate says), `chain` (who vouches for it), `login`.
+//! `config`, `role` and `crl` hold the settings, `leaf` parses the certificate, `chain` verifies it, and `login` issues
+//! the token.
 
 mod config;
 
@@ -22,7 +23,7 @@ use keyward_core::pipeline::endpoint::Engine;
 
 const KIND: &str = "cert";
 
-/// The log-in method.
+/// The TLS certificate auth method.
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[ENDPOINTS, &ROLES, &CRLS],

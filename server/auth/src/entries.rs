@@ -26,12 +26,12 @@ use serde_json::{Value, json};
 
 use super::text::refuse_misspelt;
 
-/// Where a mount keeps its configuration.
+/// Path of a mount's configuration row.
 pub(super) const CONFIG: &str = "config";
-/// The answer to a caller who may not log in.
+/// The error for a client that is not allowed to log in.
 pub(super) const DENIED: Refusal = Refusal::Forbidden(std::borrow::Cow::Borrowed("permission denied"));
 
-/// Names of token settings from before all methods shared them.
+/// Legacy aliases of the token settings that all auth methods now share.
 const OLD_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "period", "num_uses", "bound_cidrs"];
 const OLD_FIELDS: [Field; 6] = [
     Field::texts("policies"),
@@ -42,29 +42,30 @@ const OLD_FIELDS: [Field; 6] = [
     Field::texts("bound_cidrs"),
 ];
 
-/// Something that administrators write, read, list and delete by name.
+/// An item that administrators write, read, list and delete by name.
 pub(super) trait Entry: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// Its folder, in paths and in rows.
+    /// The folder name, in both API paths and storage.
     const FOLDER: &'static str;
     /// The parameters of a write.
     fn fields() -> Vec<Field>;
-    /// Takes over the parameters that are given, and gives warnings.
+    /// Applies the given parameters and returns warnings.
     fn update(&mut self, params: &Params<'_>, mount: &Mount, name: &str) -> Result<Vec<String>, Refusal>;
-    /// What a read shows.
+    /// Returns the data of a read response.
     fn shown(&self) -> Value;
-    /// How a read or a deletion of a missing entry is refused, if not as usual.
+    /// Returns the error for reading or deleting a missing entry, or `None` for the default behaviour.
     fn missing(_name: &str) -> Option<Refusal> {
         None
     }
 }
 
-/// An entry that gives tokens.
+/// An entry that issues tokens.
 pub(super) trait TokenRole: Entry {
-    /// What its tokens may be.
+    /// Returns the settings of its tokens.
     fn token(&self) -> &Settings;
 }
 
-/// A method with roles of this type, without its name and endpoints. Nothing locks: signatures cannot be guessed.
+/// Template for an auth method with roles of type `T`, without name and endpoints. Lockout is off, since signatures
+/// cannot be guessed.
 pub(super) const fn method<T: TokenRole>() -> Engine {
     Engine {
         refuses: Some(|path, _| path.split_once('/').is_some_and(|(_, name)| !name.is_empty() && !is_name(name))),
@@ -86,7 +87,7 @@ pub(super) const fn writes(method: &'static str, object: &'static str) -> Endpoi
     Endpoint { told: Told { engine: method, ..Told::config(object) }, ..Endpoint::WRITE }
 }
 
-/// The log-in endpoint of a method.
+/// The login endpoint of an auth method.
 pub(super) const fn logs_in(method: &'static str) -> Endpoint {
     Endpoint {
         at: "login",
@@ -125,7 +126,7 @@ pub(super) const fn endpoints<T: Entry>(
     ]
 }
 
-/// The configuration of the mount that answers.
+/// Returns the configuration of the request's mount.
 pub(super) fn config<T: DeserializeOwned + Send + Sync + 'static>(
     context: &Context<'_>,
 ) -> Result<Option<Arc<Parsed<T>>>, Refusal> {
@@ -142,7 +143,7 @@ pub(super) fn names<T: Entry>(worker: &Worker, mount: &Mount) -> Result<Vec<Stri
     Ok(tree(mount.id).list(&*worker.app.barrier.keyring()?, worker.reader(), T::FOLDER)?)
 }
 
-/// The row at `path`, as all commands before this one leave it.
+/// Reads the row at `path`, including the effects of all earlier commands.
 pub(super) fn get<T: DeserializeOwned>(draft: &mut Draft<'_>, mount: Id, path: &str) -> Result<Option<T>, Refusal> {
     let key = tree(mount).key(draft.keyring(), path);
     draft.get(Table::Entries, &key)?.map(|row| parsed::decode(&row.body)).transpose()
@@ -156,12 +157,12 @@ pub(super) fn put(draft: &mut Draft<'_>, mount: Id, path: &str, value: &impl Ser
     Ok(draft.put(Table::Entries, &key, Columns::default(), body.expose())?)
 }
 
-/// A role's own parameters with those of its tokens.
+/// Returns a role's own parameters plus the token parameters.
 pub(super) fn role_fields(own: &[Field]) -> Vec<Field> {
     [&[Field::captured("name")], own, &settings::FIELDS, &OLD_FIELDS].concat()
 }
 
-/// Takes over the token settings of a role, and gives warnings.
+/// Applies the token parameters of a role and returns warnings.
 pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Settings) -> Result<Vec<String>, Refusal> {
     let (mut warnings, max_s) = (token.update(params, OLD_NAMES)?, mount.max_lease());
     if token.period_s > max_s {
@@ -176,7 +177,8 @@ pub(super) fn update_token(params: &Params<'_>, mount: &Mount, token: &mut Setti
     Ok(warnings)
 }
 
-/// What a read shows of a role: its stored fields, which have the names of their parameters, and the members of `constant`.
+/// Builds a role's read response from its stored fields, which are named after their parameters, and the members of
+/// `constant`.
 pub(super) fn role_shown(role: &impl TokenRole, constant: Value) -> Value {
     let mut shown = role.token().shown();
     for part in [json!(role), constant] {
@@ -187,7 +189,7 @@ pub(super) fn role_shown(role: &impl TokenRole, constant: Value) -> Value {
     Value::Object(shown)
 }
 
-/// Refuses a log-in from an address where its token would not work.
+/// Rejects a login from an address outside `token_bound_cidrs`.
 pub(super) fn check_source(context: &Context<'_>, name: &str, token: &Settings) -> Result<(), Refusal> {
     if token.permit(context.request.source) {
         return Ok(());
@@ -211,7 +213,7 @@ fn renew<T: TokenRole>(
     Ok(role_of::<T>(draft, mount, token, "role")?.token().clone().with_policies_of(token))
 }
 
-/// A role has no alias of its own: each of its callers has one.
+/// Looks up a role for queries about its tokens. The alias is empty, since each client has its own.
 fn holder<T: TokenRole>(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
     Ok(find::<T>(worker, mount, name)?.map(|role| Holder {
         alias: String::new(),
@@ -249,7 +251,7 @@ async fn write<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Re
         .await
 }
 
-/// Tokens of a deleted role stay, and cannot be renewed.
+/// Deletes an entry. Tokens of a deleted role remain valid but cannot be renewed.
 async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let (tree, path) = (tree(context.mount()?.id), path::<T>(&one_name(context, name)?));
     let decide = |draft: &mut Draft<'_>| {
@@ -262,7 +264,7 @@ async fn delete<T: Entry>(context: &Context<'_>, name: &str) -> Result<Answer, R
     context.write_answer(decide, |()| Ok(Answer::no_content())).await
 }
 
-/// The names of a mount's rows.
+/// Returns the path index of a mount's rows.
 pub(super) fn tree(mount: Id) -> Tree {
     Tree { mount, leaves: Table::Entries }
 }

@@ -1,6 +1,7 @@
-//! Identity: entities, their aliases at the log-in methods, and groups that give policies to their members.
+//! The identity API: entities, their aliases in auth methods, and groups that grant policies to their members.
 //!
-//! What they are, and what a token has from them, is in [`subjects`](keyward_core::identity::subjects).
+//! The records, and the policies that a token inherits from them, are in
+//! [`subjects`](keyward_core::identity::subjects).
 
 mod entity;
 
@@ -29,7 +30,7 @@ use keyward_core::tables::mounts::IDENTITY;
 use keyward_model::Id;
 use keyward_policy::Operation;
 
-/// The one mount of identities.
+/// The identity engine, always mounted at `identity/`.
 pub static ENGINE: Engine = Engine {
     kind: IDENTITY,
     stands: Stands::Fixed("identity/"),
@@ -48,23 +49,23 @@ pub static ENGINE: Engine = Engine {
 const LIST: &[Operation] = &[Operation::List];
 const DELETE: &[Operation] = &[Operation::Delete];
 
-/// A read about this kind of thing.
+/// Template for an endpoint that reads an `object`.
 const fn reads(object: &'static str) -> Endpoint {
     Endpoint { told: Told::system(object), ..Endpoint::READ }
 }
 
-/// A change of this kind of thing.
+/// Template for an endpoint that modifies an `object`.
 const fn changes(object: &'static str) -> Endpoint {
     Endpoint { told: Told::config(object), ..Endpoint::WRITE }
 }
 
-/// A text that is given and not empty.
+/// Returns a string parameter, or `None` if it is absent or empty.
 fn text(context: &Context<'_>, field: &str) -> Result<Option<String>, Refusal> {
     let given = context.params.string(field)?.filter(|text| !text.is_empty());
     Ok(given.map(std::borrow::Cow::into_owned))
 }
 
-/// Ids of a list. `what` they are of stands in the refusal.
+/// Parses a list of IDs. `kind` names the object type in the error message.
 fn ids(context: &Context<'_>, field: &str, what: &str) -> Result<Option<Vec<Id>>, Refusal> {
     let Some(given) = context.params.strings(field)? else { return Ok(None) };
     let read =
@@ -72,7 +73,7 @@ fn ids(context: &Context<'_>, field: &str, what: &str) -> Result<Option<Vec<Id>>
     given.iter().map(read).collect::<Result<_, _>>().map(Some)
 }
 
-/// What is asked for by `name` and `mount_accessor`, if both are given.
+/// Resolves the `name` and `mount_accessor` parameters, if both are given.
 fn place(context: &Context<'_>) -> Result<Option<Place>, Refusal> {
     let (Some(name), Some(accessor)) = (text(context, "name")?, text(context, "mount_accessor")?) else {
         return Ok(None);

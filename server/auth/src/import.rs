@@ -1,4 +1,4 @@
-//! Configurations and named entries of log-in methods that come from a Vault. No issuer and no cluster is asked meanwhile.
+//! Imports configurations and named entries of auth methods from Vault, without contacting any issuer or cluster.
 
 use keyward_model::Table;
 use keyward_state::Draft;
@@ -14,7 +14,7 @@ use keyward_core::pipeline::import::state_of;
 use keyward_core::pipeline::import::unknown_form;
 use keyward_core::error::Refusal;
 
-/// Rows that stand at the path of their item. `below` is the folder with its slash, or `config`.
+/// Importer for rows stored at their item's path. `below` is the folder with a trailing slash, or `config`.
 pub(super) const fn rows(
     below: &'static str,
     prepare: for<'a> fn(At<'a>, Given<'a>) -> Result<Prepared<'a>, Refusal>,
@@ -33,14 +33,14 @@ pub(super) const fn rows(
     }
 }
 
-/// An entry, by the parameters of a write.
+/// Prepares an entry from the parameters of a write.
 pub(super) fn entry<'a, T: Entry>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let ((params, note), mut entry) = (given.params(&T::fields())?, T::default());
     entry.update(&params, at.mount, at.name)?;
     prepared(at, entry, note)
 }
 
-/// What is ready to be put at the path of its item.
+/// Prepares `value` to be stored at its item's path.
 pub(super) fn prepared<'a>(
     at: At<'a>,
     value: impl Serialize + 'a,

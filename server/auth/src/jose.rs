@@ -1,6 +1,7 @@
-//! JWTs that others signed. Errors here are causes for the log, never answers to a caller.
+//! Verification of externally signed JWTs. Errors are meant for the log and are never returned to the client.
 //!
-//! Reading order: `token` (form and standard claims), `keys` (signatures), `published` (keys that are fetched).
+//! `token` parses tokens and checks the registered claims, `keys` verifies signatures, and `published` fetches an
+//! issuer's keys.
 
 mod token;
 

@@ -1,6 +1,7 @@
-//! JWT and OIDC: machines log in with a token that a trusted issuer signed, people through their browser.
+//! The JWT/OIDC auth method: machines log in with a token signed by a trusted issuer, people through their browser.
 //!
-//! Reading order: `config`, `issuer` (where keys come from), `role`, `login`, `state` and `browser` (the authorization code flow).
+//! `config` and `role` hold the settings, `issuer` obtains the keys and `login` checks the claims. `browser` and
+//! `state` implement the authorization code flow.
 
 mod config;
 
@@ -25,9 +26,9 @@ use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::endpoint::Guard;
 use keyward_core::pipeline::endpoint::Told;
 
-/// The method under the name for machines.
+/// The auth method as type `jwt`, for machines.
 pub static JWT: Engine = Engine { kind: "jwt", ..METHOD };
-/// The same method under the name for people: rules see its callers as users.
+/// The same auth method as type `oidc`, for people: rules treat its callers as users.
 pub static OIDC: Engine = Engine { kind: "oidc", ..METHOD };
 
 const METHOD: Engine = Engine {

@@ -1,6 +1,7 @@
-//! Kubernetes: a pod logs in with the token of its service account.
+//! The Kubernetes auth method: a pod logs in with its service account token.
 //!
-//! Reading order: `config`, `pod` (what Keyward has if it runs in a pod itself), `api` (the API server), `role`, `login`.
+//! `config` and `role` hold the settings, `api` is the API server client, `pod` reads Keyward's own service account,
+//! and `login` issues the token.
 
 mod config;
 
@@ -20,7 +21,7 @@ use keyward_core::pipeline::endpoint::Engine;
 
 const KIND: &str = "kubernetes";
 
-/// The log-in method.
+/// The Kubernetes auth method.
 pub static ENGINE: Engine = Engine {
     kind: KIND,
     endpoints: &[ENDPOINTS, &ROLES],

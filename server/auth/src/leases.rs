@@ -1,7 +1,7 @@
-//! `sys/leases`: the leases of tokens, by the path that issued them.
+//! `sys/leases`: token leases, organised by the path that issued them.
 //!
-//! A token's lease has no row of its own. Its id is the token's path and row key, so a log-in pays nothing for it; a listing and
-//! the revocation of a prefix read all tokens instead, a page at a time.
+//! A token's lease has no row of its own. Its ID is the token's path and row key, so it adds no cost to a login. In
+//! exchange, listing and prefix revocation scan all tokens, one page at a time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,10 +27,10 @@ use keyward_core::identity::token;
 use keyward_core::identity::token::Session;
 use keyward_core::identity::token::Token;
 
-/// Tokens that are read before other requests get a turn, and most that one command revokes.
+/// Number of tokens read before yielding to other requests, and the maximum that one command revokes.
 const PAGE_ROWS: usize = 128;
 
-/// The family.
+/// The lease endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.leases.lookup", at: "leases/lookup", act: Act::Now(lookup), ..ASK },
     Endpoint {
@@ -82,9 +82,10 @@ struct Lease {
     token: [u8; 32],
 }
 
-/// `None` for root tokens of init and of a root generation, which have no lease.
+/// Returns a token's lease ID, or `None` for root tokens from init or root generation, which have no lease.
 ///
-/// A prefix must find every token of a user or a method, so the id has the method's present path and the user's canonical name.
+/// A prefix must match every token of a user or an auth method, so the ID uses the mount's current path and the user's
+/// canonical name.
 fn lease_id(mounts: &MountTable, key: &[u8; 32], token: &Token) -> Option<String> {
     token.issued?;
     let mut path = token.path.trim_end_matches('/').to_owned();
@@ -100,7 +101,8 @@ fn lease_id(mounts: &MountTable, key: &[u8; 32], token: &Token) -> Option<String
     Some(format!("{path}/h{}", hex::encode(key)))
 }
 
-/// The valid token whose lease the request names, with the lease's id. The path goes first, because the policy judged it.
+/// Finds the lease ID and valid token that the request names. An ID in the path takes precedence, because the policy
+/// check applied to it.
 fn find(context: &Context<'_>, in_path: &str) -> Result<Option<(String, Arc<Session>)>, Refusal> {
     let id = if in_path.is_empty() { context.params.string("lease_id")?.unwrap_or_default() } else { in_path.into() };
     if id.is_empty() {
@@ -128,7 +130,7 @@ fn lookup(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     })))
 }
 
-/// Every token may call this, so, as in Vault, it does not extend tokens.
+/// Always fails. Any token may call this endpoint, so, as in Vault, it does not renew tokens.
 fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     Err(Refusal::malformed(match find(context, id)? {
         None => "lease not found",
@@ -156,7 +158,7 @@ async fn revoke_prefix(context: &Context<'_>, prefix: &str) -> Result<Answer, Re
     Ok(Answer::empty(status))
 }
 
-/// A revocation is complete when it is answered; `sync` only selects the status that the client expects.
+/// Revocation always completes before the response; `sync` only selects the status that the client expects.
 fn revoked_status(context: &Context<'_>) -> Result<u16, Refusal> {
     Ok(if context.params.bool("sync")? == Some(false) { 202 } else { 204 })
 }
@@ -170,7 +172,7 @@ async fn list(context: &Context<'_>, folder: &str) -> Result<Answer, Refusal> {
     listing::answer(context, names.into_iter().collect())
 }
 
-/// The leases among the next rows of tokens; `None` after the last row.
+/// Returns the leases in the next page of token rows, or `None` after the last row.
 async fn next_page(context: &Context<'_>, after: &mut Option<Vec<u8>>) -> Result<Option<Vec<Lease>>, Refusal> {
     tokio::task::yield_now().await;
     let rows = context.reader().scan(Table::Tokens, after.as_deref(), PAGE_ROWS).map_err(storage)?;

@@ -1,4 +1,7 @@
-//! Log-in methods: a folder each. The methods that trust an outside issuer share `entries`, `import`, `text`, `remote` and [`jose`].
+//! Auth methods, identity, leases, locked users and password policies.
+//!
+//! Each auth method has its own module. Those that trust an external issuer share `entries`, `import`, `text`, `remote`
+//! and [`jose`].
 
 pub mod token;
 

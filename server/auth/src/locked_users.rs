@@ -1,4 +1,4 @@
-//! `sys/locked-users`: names that wrong credentials locked, and their release.
+//! `sys/locked-users`: lists and unlocks users that failed logins have locked out.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
-/// What its records are about.
+/// The object type in audit records.
 const OBJECT: &str = "locked user";
 const ACCESSOR: Field = Field::text("mount_accessor");
 
-/// The family. The leader knows what is locked, since log-ins run there.
+/// The locked-user endpoints. Only the leader has the lockout state, since it handles all logins.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.locked-users",
@@ -35,7 +35,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-/// The names that are locked for at least one source, by mount.
+/// Lists the names that are locked for at least one source address, by mount.
 fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     let wanted = context.params.string("mount_accessor")?.unwrap_or_default();
     let tables = context.worker.tables()?;
@@ -57,15 +57,15 @@ fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
         .with_parameter_warnings(Answer::data(&json!({ "by_namespace": by_namespace, "total": total })), &[ACCESSOR]))
 }
 
-/// `<accessor>/unlock/<name>`. What is not locked is no error.
+/// Handles `<accessor>/unlock/<name>`. A name that is not locked is not an error.
 async fn unlock(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     let (accessor, name) =
         path.split_once("/unlock/").filter(|(_, name)| !name.is_empty()).ok_or(Refusal::UnsupportedPath)?;
     let tables = context.worker.tables()?;
     if let Some(mount) = tables.mounts.iter().find(|mount| mount.accessor == accessor) {
-        // Nothing of it is in the state that a command could carry the record of.
+        // Lockouts are not replicated state, so there is no command to carry the audit record.
         context.record_first().await?;
-        // Names of users are kept in lower case, and role ids as they are.
+        // Usernames are stored in lower case, role IDs unchanged.
         for name in [name, &name.to_lowercase()] {
             context.worker.app.state::<Logins>().failures.unlock(&*context.keys()?, mount.id, name);
         }

@@ -1,4 +1,4 @@
-//! `sys/policies/password`: named rules for passwords, and passwords that follow them.
+//! `sys/policies/password`: stores password policies and generates passwords from them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,16 +17,16 @@ use keyward_state::{Columns, Draft};
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
-/// Most password policies.
+/// Maximum number of password policies.
 const POLICIES_MAX: usize = 1024;
-/// Longest name, in bytes.
+/// Maximum name length in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// The folder id under which their names are encrypted. The rows are in [`Table::Tenants`], and hold the text.
+/// Folder ID under which policy names are encrypted. The rows are in [`Table::Tenants`] and hold the policy text.
 const FOLDER: Id = Id(*b"password-policy/");
-/// The format of the data that has them.
+/// The data format version that password policies require.
 const FORMAT: u32 = 4;
 
-/// The family.
+/// The password policy endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.policies.password.list",
@@ -65,7 +65,7 @@ const READ: Endpoint = Endpoint { told: Told::system("password policy"), ..Endpo
 const WRITE: Endpoint =
     Endpoint { at: "policies/password/*", told: Told::config("password policy"), ..Endpoint::WRITE };
 
-/// Those of a Vault, by their text.
+/// Imports password policies from Vault as text.
 pub const IMPORTER: Importer = Importer {
     below: "policies/password/",
     object: "imported password policies",

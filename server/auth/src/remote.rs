@@ -1,5 +1,5 @@
-//! Requests of log-in methods to an issuer or a Kubernetes API server. Errors are causes for the log: they name the address, and
-//! quote nothing that was sent.
+//! HTTP requests from auth methods to an issuer or a Kubernetes API server. Errors are meant for the log: they name the
+//! URL and never quote the request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use url::{Position, Url};
 use super::text::{self, quoted};
 use keyward_core::runtime::app::App;
 
-/// Time for one request.
+/// Timeout of one request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes of an answer.
+/// Maximum response size in bytes.
 const ANSWER_BYTES_MAX: usize = 512 << 10;
-/// Requests at once to one endpoint. Callers without a token cause them, so they are bounded.
+/// Maximum concurrent requests to one endpoint. Bounded because unauthenticated clients trigger them.
 const AT_ONCE_MAX: usize = 64;
 
-/// How a mount connects to others.
+/// A mount's settings for outbound connections.
 pub(super) struct Trust {
-    /// PEM of the only authorities that count; empty for those of this machine.
+    /// The only trusted CAs, as PEM; empty to use the system roots.
     authorities: String,
     strict: bool,
     clock: Arc<dyn Clock>,
@@ -36,7 +36,7 @@ pub(super) struct Remote {
     running: tokio::sync::Semaphore,
 }
 
-/// An answer. A body that is not JSON is null.
+/// A response. A body that is not JSON is null.
 pub(super) struct Reply {
     pub(super) status: StatusCode,
     pub(super) body: Value,
@@ -78,21 +78,21 @@ impl Trust {
 }
 
 impl Remote {
-    /// The JSON object at the URL with `below` appended.
+    /// Fetches the JSON object at the URL with `suffix` appended.
     pub(super) async fn get(&self, below: &str, authorization: Option<&Secret<String>>) -> Result<Value, String> {
         self.object(self.send(below, authorization, None).await?)
     }
 
-    /// The body of a successful answer.
+    /// Returns the JSON object of a successful response.
     pub(super) fn object(&self, Reply { status, body }: Reply) -> Result<Value, String> {
         if !status.is_success() {
             let code = body["error"].as_str().map(|code| format!(": {}", quoted(code))).unwrap_or_default();
-            return Err(format!("{} answers {status}{code}", self.url));
+            return Err(format!("{} returned {status}{code}", self.url));
         }
-        if body.is_object() { Ok(body) } else { Err(format!("{} does not answer with a JSON object", self.url)) }
+        if body.is_object() { Ok(body) } else { Err(format!("{} did not return a JSON object", self.url)) }
     }
 
-    /// A POST of a body with its content type, or a GET without. Redirects are not followed.
+    /// Sends a POST if there is a body (given with its content type), otherwise a GET. Redirects are not followed.
     pub(super) async fn send(
         &self,
         below: &str,

@@ -1,4 +1,4 @@
-//! Texts that administrators and callers give: parameters, PEM files, patterns.
+//! Helpers for text input: parameters, PEM files and glob patterns.
 
 use keyward_model::Secret;
 use keyward_wire::fields::{Field, Params};
@@ -6,25 +6,25 @@ use keyward_wire::fields::{Field, Params};
 use keyward_core::pipeline::login::is_name;
 use keyward_core::error::Refusal;
 
-/// Characters of a caller's value that a cause quotes.
+/// Maximum number of characters of a client's value to quote in an error.
 const QUOTED_CHARS_MAX: usize = 128;
 
-/// A text parameter; empty if it is not given.
+/// Returns a string parameter, or an empty string if it is absent.
 pub(super) fn given(params: &Params<'_>, name: &str) -> Result<String, Refusal> {
     Ok(params.string(name)?.unwrap_or_default().into_owned())
 }
 
-/// A credential, without the blanks, line ends and byte order mark of the file that it came from.
+/// Returns a credential parameter without the surrounding whitespace and byte order mark that a file may add.
 pub(super) fn credential(params: &Params<'_>, name: &str) -> Result<Secret<String>, Refusal> {
     Ok(Secret::new(trimmed(&params.string(name)?.unwrap_or_default()).to_owned()))
 }
 
-/// That a user or a role which comes from elsewhere has a name that requests can reach.
+/// Checks that an imported user or role has a name that requests can address.
 pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     if is_name(name) && !name.contains(|c: char| c.is_ascii_uppercase()) {
         return Ok(());
     }
-    Err(Refusal::malformed("a name here has small letters, digits and `_`, and within it also `-` and `.`"))
+    Err(Refusal::malformed("a name may contain only lower-case letters, digits and `_`, plus `-` and `.` except at either end"))
 }
 
 /// Replaces a setting if its parameter is given.
@@ -34,13 +34,13 @@ pub(super) fn set<T>(setting: &mut T, given: Option<impl Into<T>>) {
     }
 }
 
-/// The refusal of a setting that OpenBao has. To store it without effect would mislead.
+/// Returns the error for an unsupported OpenBao setting. Storing it without effect would mislead.
 pub(super) fn unsupported(setting: &str, instead: &str) -> Refusal {
     Refusal::malformed(format!("Keyward does not support {setting}; {instead}"))
 }
 
-/// Unknown parameters are ignored, as in OpenBao. One that is nearly the name of a restriction is refused: without it, a role
-/// would admit more callers than its writer thinks.
+/// Rejects an unknown parameter whose name is close to that of a restriction, since ignoring it would make the role
+/// more permissive than intended. Other unknown parameters are ignored, as in OpenBao.
 pub(super) fn refuse_misspelt(params: &Params<'_>, fields: &[Field]) -> Result<(), Refusal> {
     let known = || fields.iter().map(Field::name);
     let restricts =
@@ -63,7 +63,7 @@ fn trimmed(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
-/// A caller's value as the cause of a refusal shows it: in JSON, and cut.
+/// Formats a client's value for an error message, as truncated JSON.
 pub(super) fn quoted(value: &(impl serde::Serialize + ?Sized)) -> String {
     let mut text = serde_json::to_string(value).unwrap_or_default();
     if let Some((end, _)) = text.char_indices().nth(QUOTED_CHARS_MAX) {
@@ -72,7 +72,7 @@ pub(super) fn quoted(value: &(impl serde::Serialize + ?Sized)) -> String {
     text
 }
 
-/// Whether `text` matches a pattern in which `*` stands for any characters.
+/// Returns whether `text` matches a pattern in which `*` matches any characters.
 pub(super) fn glob(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_misspelt_restriction_is_refused() {
+    fn rejects_misspelt_restriction() {
         let fields = [Field::texts("bound_claims"), Field::texts("bound_claims_type"), Field::texts("token_ttl")];
         for (query, fine) in
             [("bound_claim=a", false), ("buond_claims=a", false), ("bound_claims=a", true), ("token_tl=1&name=a", true)]
@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_star_stands_for_any_characters(pattern in "[aä*]{0,6}", text in "[aä]{0,6}") {
+        fn star_matches_any_characters(pattern in "[aä*]{0,6}", text in "[aä]{0,6}") {
             prop_assert_eq!(glob(&pattern, &text), by_definition(pattern.as_bytes(), text.as_bytes()));
         }
     }

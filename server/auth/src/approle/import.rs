@@ -1,4 +1,5 @@
-//! Roles and secret ids that come from a Vault. It kept only a keyed hash of each secret id, so the role brings that key.
+//! Imports roles and secret IDs from Vault. Vault stores only an HMAC of each secret ID, so the role is imported with
+//! its HMAC key.
 
 use keyward_model::{Id, SecretBytes};
 use keyward_state::Draft;
@@ -47,7 +48,7 @@ pub(super) const IMPORTERS: &[Importer] = &[
     },
 ];
 
-/// A role with another key is another role: the secret ids of the one before end.
+/// Imports a role. A different HMAC key makes it a new role, which invalidates the old role's secret IDs.
 fn role<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     check_name(at.name)?;
     let (params, note) = given.params(&[&role::fields()[..], &[Field::text(ROLE_KEY)]].concat())?;
@@ -69,12 +70,12 @@ fn role<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     Ok(Prepared { note, ..Prepared::new(put) })
 }
 
-/// The name of the role and the accessor.
+/// Splits an item name into role name and accessor.
 fn parts(at: At<'_>) -> Result<(&str, &str), Refusal> {
     at.name.split_once('/').ok_or_else(unknown_form)
 }
 
-/// Rows of a role that was removed stay for a while, and count as gone.
+/// Finds an imported secret ID. Rows of a deleted role remain until they are reaped and are treated as absent.
 fn find(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<(Key, SecretId)>, Refusal> {
     let (role, accessor) = parts(at)?;
     let Some((key, owner)) = rows::by_accessor(draft, at.mount.id, accessor)? else { return Ok(None) };
@@ -88,7 +89,7 @@ fn look_at_secret_id(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretB
     find(draft, at)?.map(|(_, secret)| state_of(&secret)).transpose()
 }
 
-/// Of a secret id that is in use on both sides, the fewer uses count.
+/// Imports a secret ID. If it is in use on both servers, the lower number of remaining uses wins.
 fn secret_id<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let (given, (role, accessor)): (content::SecretId, _) = (given.read()?, parts(at)?);
     let content::SecretId { role_key, hmac, created, updated, expires, ttl_s, uses, .. } = given;

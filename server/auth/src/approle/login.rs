@@ -1,8 +1,9 @@
-//! `login`: a role id and a secret id become a token.
+//! `login`: exchanges a role ID and a secret ID for a token.
 //!
-//! Both halves of a log-in look at the same rows by the same rules: first at what this thread can read, so that wrong
-//! credentials hold nobody up, then within the command that takes a use of the secret id and makes the token. The second
-//! half reads nothing where no role and no secret id changed in between, and neither does the next log-in by the same secret id.
+//! Credentials are checked twice by the same rules: first against this thread's reader, so that invalid credentials
+//! never block the writer, then in the command that consumes a use of the secret ID and creates the token. The second
+//! check reads no rows if no role or secret ID changed in between, and neither does the next login with the same secret
+//! ID.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,18 +25,18 @@ use super::secret_id::{Left, SecretId, admit_by_role};
 
 const FIELDS: [Field; 2] = [Field::text("role_id"), Field::text("secret_id")];
 
-/// What a caller presents.
+/// The credentials that a client presents, and its address.
 struct Given {
     role_id: String,
-    /// May be empty: a role can do without.
+    /// May be empty if the role does not require one.
     secret_id: Secret<String>,
     source: IpAddr,
 }
 
-/// The role that a caller may use, and the secret id where it needs one.
+/// The authenticated role, and the secret ID if the role requires one.
 type Found = (Role, Option<(Key, SecretId)>);
 
-/// The rows of right credentials, as they are in this generation.
+/// Cached rows of verified credentials, valid for one table generation.
 struct Proven {
     generation: u64,
     role: Role,
@@ -53,7 +54,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     }
     let mount = context.mount()?;
     let barrier = &context.worker.app.barrier;
-    // Read first: a change that comes in between makes what is found old, never wrongly new.
+    // Read the generation first, so that a concurrent change makes the result look stale, never falsely current.
     let (generation, now) = (barrier.generations().of(Table::Credentials), barrier.judged_at());
     let proof = async { recall(context.worker, mount.id, &given, generation, now) };
     let mut found = Some(lockout::guard(context, &given.role_id, proof).await?);
@@ -72,7 +73,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     }))
 }
 
-/// What a token of the role may be by now. It keeps the policies that it was made with.
+/// Returns the role's current token settings for a renewal. The token retains its original policies.
 pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
     let name = token.meta.as_ref().and_then(|meta| meta.get("role_name")).map(String::as_str).unwrap_or_default();
     let role = rows::role(draft, mount.id, name)?;
@@ -84,8 +85,8 @@ pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Con
     })
 }
 
-/// [`check`] by what this thread can read, unless the same credentials were right in this generation and still are. Wrong ones
-/// always take the whole way.
+/// Runs [`check`] against this thread's reader, unless the credentials were verified in this generation and are still
+/// valid. Invalid credentials always get the full check.
 fn recall(worker: &Worker, mount: Id, given: &Given, generation: u64, now: Timestamp) -> Result<Found, Refusal> {
     let (mut rows, copies) = (Seen::by(worker)?, &worker.app.state::<Logins>().proven);
     let (role_id, secret_id) = (given.role_id.as_bytes(), given.secret_id.expose().as_bytes());
@@ -108,7 +109,7 @@ fn recall(worker: &Worker, mount: Id, given: &Given, generation: u64, now: Times
     Ok(found)
 }
 
-/// Finds whom the credentials stand for. An unknown role id costs what a known one does, and nothing tells the two apart.
+/// Verifies the credentials. An unknown role ID takes as much work as a known one and gives the same error.
 fn check(rows: &mut impl Rows, mount: Id, given: &Given, now: Timestamp) -> Result<Found, Refusal> {
     let wrong = Refusal::LoginFailed("invalid role or secret ID");
     let role = rows::role_by_id(rows, mount, &given.role_id)?;

@@ -1,4 +1,4 @@
-//! A role: what may log in with its id, and what tokens it gets. Data and rules, without rows.
+//! AppRole roles: login constraints and token settings. Data and validation only, no storage.
 
 use keyward_model::Id;
 use keyward_wire::cidr::Cidr;
@@ -12,7 +12,7 @@ use keyward_core::pipeline::login::settings;
 use keyward_core::error::Refusal;
 use keyward_api::import::Hidden;
 
-/// What a write of a role declares beside the settings of its tokens.
+/// Parameters of a role write, other than the token settings.
 const OWN_FIELDS: [Field; 10] = [
     Field::captured("role_name"),
     Field::bool("bind_secret_id"),
@@ -26,42 +26,42 @@ const OWN_FIELDS: [Field; 10] = [
     Field::duration("secret_id_ttl"),
 ];
 
-/// Names without `token_` that are taken for settings of tokens, too.
+/// Legacy aliases of token settings, without the `token_` prefix.
 const OLD_NAMES: &[&str] = &["period", "policies"];
 
-/// A role, as its row keeps it.
+/// A stored role.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Role {
-    /// What its secret ids hang on. Another role has another one, also under the same name.
+    /// Internal ID that owns the role's secret IDs. A role recreated under the same name gets a new one.
     pub id: Id,
     /// In lower case.
     pub name: String,
-    /// The half of the credentials that is no secret.
+    /// The non-secret half of the credentials.
     pub role_id: String,
-    /// Whether a log-in needs a secret id.
+    /// Whether login requires a secret ID.
     pub bind_secret_id: bool,
-    /// Networks from which secret ids work; `None` until some are set.
+    /// CIDR blocks from which secret IDs may be used; `None` if never set.
     pub secret_id_bound_cidrs: Option<Vec<String>>,
-    /// Log-ins that a new secret id is good for; 0 for any number.
+    /// Number of logins that a new secret ID allows; 0 for unlimited.
     pub secret_id_uses: i64,
-    /// Seconds that a new secret id lives; 0 for ever.
+    /// TTL of a new secret ID in seconds; 0 for no expiry.
     pub secret_id_ttl_s: i64,
-    /// Kept and shown.
+    /// Stored and returned, but has no effect.
     pub local_secret_ids: bool,
-    /// What its tokens may be.
+    /// Settings of the tokens that the role issues.
     pub token: Settings,
-    /// Of a role that came from a Vault: the key under which its secret ids are hashed first.
+    /// For a role imported from Vault, the HMAC key that is applied to its secret IDs first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hmac_key: Option<Hidden>,
 }
 
-/// All parameters that a write of a role takes.
+/// Returns all parameters of a role write.
 pub(super) fn fields() -> Vec<Field> {
     [&OWN_FIELDS[..], &settings::FIELDS[..]].concat()
 }
 
 impl Role {
-    /// A role as it is before anything is said about it.
+    /// Creates a role with default settings.
     pub(super) fn new(name: &str, id: Id, role_id: String) -> Self {
         Self {
             id,
@@ -77,10 +77,10 @@ impl Role {
         }
     }
 
-    /// Takes over what is given, and leaves the rest. Gives warnings.
+    /// Applies the given parameters and leaves other settings unchanged. Returns warnings.
     ///
     /// # Errors
-    /// A parameter is wrong, or the role would let anybody in: nothing may be stored.
+    /// A parameter is invalid, or the role would have no constraint. The role must not be stored then.
     pub(super) fn update(&mut self, params: &Params<'_>, is_new: bool) -> Result<Vec<String>, Refusal> {
         if let Some(local) = params.bool("local_secret_ids")? {
             if !is_new && local != self.local_secret_ids {
@@ -90,7 +90,7 @@ impl Role {
         }
         let warnings = self.token.update(params, OLD_NAMES)?;
         if let Some(role_id) = params.string("role_id")? {
-            let role_id = role_id.trim(); // as a log-in has it
+            let role_id = role_id.trim(); // login trims it too
             if role_id.is_empty() {
                 return Err(Refusal::malformed("invalid role_id supplied, or failed to generate a role_id"));
             }
@@ -119,12 +119,12 @@ impl Role {
         Ok(warnings)
     }
 
-    /// The networks from which its secret ids work; none for any.
+    /// Returns the CIDR blocks from which secret IDs may be used; empty for no restriction.
     pub(super) fn secret_id_networks(&self) -> &[String] {
         self.secret_id_bound_cidrs.as_deref().unwrap_or_default()
     }
 
-    /// What a read shows. The role id has an endpoint of its own.
+    /// Returns the data of a read response. The role ID has its own endpoint.
     pub(super) fn shown(&self) -> Map<String, Value> {
         let mut shown = self.token.shown();
         for (name, value) in [
@@ -140,7 +140,8 @@ impl Role {
     }
 }
 
-/// The networks in a parameter, as written; `None` where it is not given, and in it `None` for null.
+/// Parses a CIDR list parameter, preserving its spelling. Returns `None` if it is absent and `Some(None)` if it is
+/// null.
 fn networks(params: &Params<'_>, field: &str) -> Result<Option<Option<Vec<String>>>, Refusal> {
     if matches!(params.get(field), Some(Input::Json(raw)) if raw.kind() == Kind::Null) {
         return Ok(Some(None));
@@ -150,10 +151,10 @@ fn networks(params: &Params<'_>, field: &str) -> Result<Option<Option<Vec<String
     Ok(Some(Some(given)))
 }
 
-/// That each of these is a network. An address without a length is none here.
+/// Checks that each string is a CIDR block. An address without a prefix length is rejected.
 ///
 /// # Errors
-/// [`Refusal::Unnamed`] with Vault's text.
+/// [`Refusal::Unnamed`] with Vault's message.
 pub(super) fn check_networks(given: &[String]) -> Result<(), Refusal> {
     let why = given.iter().find_map(|text| Cidr::parse_network(text).err());
     why.map_or(Ok(()), |why| Err(Refusal::Unnamed(format!("failed to validate CIDR blocks: {why}").into())))

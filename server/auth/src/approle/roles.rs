@@ -1,4 +1,4 @@
-//! `role/…`: roles are written, read, listed and deleted, whole or by single settings.
+//! `role/…`: writes, reads, lists and deletes roles, as a whole or one setting at a time.
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
@@ -34,12 +34,12 @@ pub(super) fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&json!({ "keys": names })), &listing::FIELDS))
 }
 
-/// The role that a path names, as this thread can read it.
+/// Looks up the role named in the path with this thread's reader.
 pub(super) fn find(context: &Context<'_>, name: &str) -> Result<Option<Role>, Refusal> {
     rows::role(&mut Seen::by(context.worker)?, context.mount()?.id, &one_name(context, name)?)
 }
 
-/// The role of this name, for who asks what its tokens may do.
+/// Looks up a role for queries about what its tokens may do.
 pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
     let role = rows::role(&mut Seen::by(worker)?, mount.id, &name.to_ascii_lowercase())?;
     Ok(role.map(|role| Holder {
@@ -63,7 +63,7 @@ pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<Answer, R
     Ok(context.with_parameter_warnings(answer, &fields))
 }
 
-/// Writes what `params` say of a role; one that is not there is made if that is allowed.
+/// Applies `params` to a role. A missing role is created only if `create` is set.
 pub(super) async fn change(
     context: &Context<'_>,
     name: &str,
@@ -92,7 +92,7 @@ pub(super) async fn change(
         .await
 }
 
-/// Deletes a role with its secret ids; none is no error.
+/// Deletes a role and its secret IDs. A missing role is not an error.
 pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let (mount, name) = (context.mount()?.id, one_name(context, name)?);
     context
@@ -119,7 +119,7 @@ pub(super) async fn write_role_id(context: &Context<'_>, name: &str) -> Result<A
     change(context, name, &parameters(&body)?, false).await
 }
 
-/// The body that gives only these parameters, as they came.
+/// Builds a JSON body that contains only the named parameters, unmodified.
 pub(super) fn only(params: &Params<'_>, names: &[&str]) -> String {
     let mut body = vec![b'{'];
     for name in names {

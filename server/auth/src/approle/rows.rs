@@ -1,7 +1,7 @@
-//! Where roles and secret ids are kept, and how each is found without a scan.
+//! Storage of roles and secret IDs, with the indexes that find them without a scan.
 //!
-//! A role's row belongs to its mount, and its secret ids to the role, so that each ends with what it belongs to. Its name leads
-//! to the role, and so does the role id; a secret id is found by its digest, and by its accessor.
+//! A role's row is owned by its mount and a secret ID's by its role, so each is deleted with its owner. Roles are
+//! indexed by name and role ID, secret IDs by digest and accessor.
 
 use std::sync::Arc;
 
@@ -24,33 +24,33 @@ use sha2::Sha256;
 use super::role::Role;
 use super::secret_id::SecretId;
 
-/// The folder with the names of roles.
+/// Folder that holds the role names.
 const ROLES: &str = "role";
-/// Secret ids that a listing reads at a time.
+/// Number of secret IDs read per page when listing.
 const PAGE_ROWS: usize = 1024;
 
-/// Rows to look at: those that a thread can read, or the newest ones within a decision.
+/// A source of rows: a thread's reader, or a `Draft`, which sees the latest writes.
 pub(super) trait Rows {
-    /// The keys that rows are found by.
+    /// Returns the keyring from which row keys are derived.
     fn keyring(&self) -> &Keyring;
-    /// Opens a row.
+    /// Reads and decrypts a row.
     ///
     /// # Errors
     /// The row cannot be read.
     fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, Refusal>;
 }
 
-/// What a thread can read.
+/// [`Rows`] backed by this thread's reader.
 pub(super) struct Seen<'a> {
     worker: &'a Worker,
     keys: Arc<Keys>,
 }
 
 impl<'a> Seen<'a> {
-    /// By this thread's reader.
+    /// Creates a view on the worker's reader.
     ///
     /// # Errors
-    /// Sealed.
+    /// The barrier is sealed.
     pub(super) fn by(worker: &'a Worker) -> Result<Self, Refusal> {
         Ok(Self { worker, keys: worker.app.barrier.keyring()? })
     }
@@ -100,7 +100,7 @@ pub(super) fn role_by_id(rows: &mut impl Rows, mount: Id, role_id: &str) -> Resu
     read(rows, found.body.expose())
 }
 
-/// Looks at rows of about the size of a role's and of what leads to it: the work that a role id costs, where it is none.
+/// Reads a row of about the size of a role and its index row, so that an unknown role ID takes as long as a known one.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -111,10 +111,10 @@ pub(super) fn look_at_another(rows: &mut impl Rows, mount: Id) -> Result<(), Ref
     Ok(())
 }
 
-/// Puts a role in place, new or over what it was.
+/// Creates or replaces a role.
 ///
 /// # Errors
-/// Another role has the role id; a row cannot be read.
+/// Another role has the same role ID, or a row cannot be read.
 pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Option<&Role>) -> Result<(), Refusal> {
     if before.is_none_or(|before| before.role_id != role.role_id) {
         if let Some(before) = before {
@@ -136,7 +136,7 @@ pub(super) fn put_role(draft: &mut Draft<'_>, mount: Id, role: &Role, before: Op
     Ok(draft.put(Table::Credentials, &role.id.0, within(&mount.0, None), &encode(role)?)?)
 }
 
-/// Removes a role. Its secret ids lead nowhere from now on, and go soon.
+/// Removes a role. Its secret IDs become invalid immediately and are reaped later.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -158,7 +158,7 @@ pub(super) fn role_names(worker: &Worker, mount: Id) -> Result<Vec<String>, Refu
     Ok(names(mount).list(&*worker.app.barrier.keyring()?, worker.reader(), ROLES)?)
 }
 
-/// The key of a role's secret id; without a role, one that leads nowhere.
+/// Returns the row key of a role's secret ID. Without a role, returns a key that matches no row.
 pub(super) fn secret_id_key(keyring: &Keyring, role: Option<&Role>, secret_id: &str) -> Key {
     let own_key =
         role.and_then(|role| Hmac::<Sha256>::new_from_slice(role.hmac_key.as_ref()?.expose().as_bytes()).ok());
@@ -167,7 +167,7 @@ pub(super) fn secret_id_key(keyring: &Keyring, role: Option<&Role>, secret_id: &
     digest_key(keyring, role.map_or(Id::ZERO, |role| role.id), digest)
 }
 
-/// The same by what stands for the secret id in its role, see [`Digest`](super::secret_id::Digest).
+/// Like [`secret_id_key`], but takes the role-specific digest; see [`Digest`](super::secret_id::Digest).
 pub(super) fn digest_key(keyring: &Keyring, role: Id, digest: &str) -> Key {
     let text = SecretBytes::new([b"approle secret id ", &role.0[..], digest.as_bytes()].concat());
     keyring.token_hash(text.expose())
@@ -181,7 +181,7 @@ pub(super) fn secret_id(rows: &mut impl Rows, key: &Key) -> Result<Option<Secret
     read(rows, key)
 }
 
-/// The row's key and the role of the secret id that this accessor names.
+/// Resolves an accessor to the row key of its secret ID and the ID of its role.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -194,7 +194,7 @@ pub(super) fn by_accessor(rows: &mut impl Rows, mount: Id, accessor: &str) -> Re
     Ok(Some((key, Id(role))))
 }
 
-/// Puts a secret id in place, new or over what it was.
+/// Creates or replaces a secret ID.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -222,7 +222,7 @@ pub(super) fn remove_secret_id(draft: &mut Draft<'_>, mount: Id, key: &Key, secr
     Ok(draft.remove(Table::Credentials, key)?)
 }
 
-/// The accessors of a role's secret ids that have not ended, in order.
+/// Returns the sorted accessors of a role's unexpired secret IDs.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -265,7 +265,7 @@ fn within(owner: &[u8], due: Option<i64>) -> Columns {
     Columns { group: owner.to_vec(), due, head: None }
 }
 
-/// Reads a row of [`Table::Credentials`]. One without a body is of something that was removed.
+/// Reads a row of [`Table::Credentials`]. An empty body marks a deleted item.
 fn read<T: DeserializeOwned>(rows: &mut impl Rows, key: &[u8]) -> Result<Option<T>, Refusal> {
     let found = rows.get(Table::Credentials, key)?.filter(|found| !found.body.expose().is_empty());
     found.map(|found| decode(found.body.expose())).transpose()

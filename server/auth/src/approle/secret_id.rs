@@ -1,4 +1,5 @@
-//! A secret id: the half of a machine's credentials that is secret, without the secret. Data and rules, without rows.
+//! Secret IDs, the secret half of AppRole credentials. Metadata and validation only: no storage, and not the secret
+//! itself.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,7 +15,7 @@ use super::role::{Role, check_networks};
 use keyward_core::pipeline::login::settings;
 use keyward_core::error::Refusal;
 
-/// What a request for a secret id declares.
+/// Parameters of a request to create a secret ID.
 pub(super) const FIELDS: [Field; 6] = [
     Field::captured("role_name"),
     Field::texts("cidr_list"),
@@ -24,57 +25,57 @@ pub(super) const FIELDS: [Field; 6] = [
     Field::duration("ttl"),
 ];
 
-/// What is known of a secret id, as its row keeps it. The secret id itself is not in it.
+/// The stored record of a secret ID. Does not contain the secret ID itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct SecretId {
-    /// How the row's key was made of the secret id.
+    /// How the row key was derived from the secret ID.
     pub digest: Digest,
-    /// What it may be called by without being given away.
+    /// Refers to the secret ID without revealing it.
     pub accessor: String,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When its row was last written.
+    /// Time of the last update.
     pub updated: Timestamp,
-    /// When it ends; `None` for never.
+    /// Expiry time; `None` if it never expires.
     pub expires: Option<Timestamp>,
-    /// Seconds that it was made for; 0 for ever.
+    /// TTL at creation in seconds; 0 for no expiry.
     pub ttl_s: i64,
-    /// Log-ins that it is still good for; 0 for any number.
+    /// Remaining logins; 0 for unlimited.
     pub uses: i64,
-    /// Goes to the tokens.
+    /// Copied to the tokens.
     pub metadata: BTreeMap<String, String>,
-    /// Networks from which it works; none for those of the role.
+    /// CIDR blocks from which it may be used; if empty, only the role's apply.
     pub cidr_list: Vec<String>,
-    /// Addresses and networks from which its tokens work; none for those of the role.
+    /// Addresses and CIDR blocks from which its tokens may be used; if empty, the role's apply.
     pub token_bound_cidrs: Vec<String>,
 }
 
-/// How a secret id is recognised.
+/// The way a secret ID is hashed into its row key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Digest {
-    /// HMAC-SHA-256 under the keyring's key of tokens, over the role's id and the secret id.
+    /// HMAC-SHA-256 of the role's internal ID and the secret ID, under the keyring's token key.
     Keyring,
-    /// The same, with the hex of HMAC-SHA-256 under the role's own key in place of the secret id.
+    /// Like `Keyring`, but the secret ID is first replaced by its hex HMAC-SHA-256 under the role's own key.
     RoleKey,
 }
 
-/// What is left of a secret id after a log-in.
+/// The effect of a login on a secret ID's remaining uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Left {
-    /// It is good for any number of log-ins: nothing changes.
+    /// Uses are unlimited, so nothing changes.
     Same,
-    /// It was good for fewer of them, and now for one less.
+    /// One use was consumed and at least one remains.
     Less,
-    /// This was the last one.
+    /// The last use was consumed.
     Nothing,
 }
 
 impl SecretId {
-    /// What a request for a secret id of `role` gives. Its life is at most `ttl_max_s` seconds, if it ends at all.
+    /// Builds a secret ID for `role` from request parameters. A non-zero TTL is capped at `ttl_max_s` seconds.
     ///
     /// # Errors
-    /// A parameter is wrong, or more than the role allows.
+    /// A parameter is invalid or exceeds the role's limits.
     pub(super) fn asked(
         params: &Params<'_>,
         role: &Role,
@@ -120,12 +121,12 @@ impl SecretId {
         })
     }
 
-    /// Whether it has ended.
+    /// Returns whether it has expired.
     pub(super) fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|end| end <= now)
     }
 
-    /// Takes a use for a log-in.
+    /// Consumes one use for a login.
     pub(super) fn take_use(&mut self, now: Timestamp) -> Left {
         match self.uses {
             0 => return Left::Same,
@@ -136,10 +137,10 @@ impl SecretId {
         Left::Less
     }
 
-    /// That it works from `source`.
+    /// Checks that it may be used from `source`.
     ///
     /// # Errors
-    /// [`Refusal::Malformed`] with Vault's text, which differs where uses are limited.
+    /// [`Refusal::Malformed`] with Vault's message, which differs if uses are limited.
     pub(super) fn admit(&self, source: IpAddr) -> Result<(), Refusal> {
         if is_within(&self.cidr_list, source) {
             return Ok(());
@@ -152,7 +153,7 @@ impl SecretId {
         Err(Refusal::malformed(format!("source address \"{source}\" unauthorized {how}")))
     }
 
-    /// What the request learns that made it: the only time that the secret id is told.
+    /// Returns the data of the create response, the only one that contains the secret ID.
     pub(super) fn handed_out(&self, secret_id: &str) -> Value {
         json!({
             "secret_id": secret_id,
@@ -162,7 +163,7 @@ impl SecretId {
         })
     }
 
-    /// What a look-up shows.
+    /// Returns the data of a lookup response.
     pub(super) fn shown(&self) -> Value {
         json!({
             "cidr_list": self.cidr_list,
@@ -178,10 +179,10 @@ impl SecretId {
     }
 }
 
-/// That a log-in with this role may come from `source`.
+/// Checks that the role allows logins from `source`.
 ///
 /// # Errors
-/// [`Refusal::Malformed`] with Vault's text.
+/// [`Refusal::Malformed`] with Vault's message.
 pub(super) fn admit_by_role(role: &Role, source: IpAddr) -> Result<(), Refusal> {
     if is_within(role.secret_id_networks(), source) {
         return Ok(());
@@ -190,12 +191,12 @@ pub(super) fn admit_by_role(role: &Role, source: IpAddr) -> Result<(), Refusal> 
     Err(Refusal::malformed(text))
 }
 
-/// Whether an address is in one of the networks, or there is none. What cannot be read holds no address.
+/// Returns whether `source` is in one of the networks, or the list is empty. An unparsable entry matches nothing.
 fn is_within(networks: &[String], source: IpAddr) -> bool {
     networks.is_empty() || networks.iter().any(|text| Cidr::parse(text).is_ok_and(|one| one.contains(source)))
 }
 
-/// What was asked for, within a limit of the role; 0 is no limit. What was not asked for is the role's.
+/// Checks a requested value against the role's limit (0 for unlimited). Defaults to the limit.
 fn within(asked: Option<i64>, limit: i64, refusal: &'static str) -> Result<i64, Refusal> {
     match asked {
         None => Ok(limit),
@@ -204,7 +205,7 @@ fn within(asked: Option<i64>, limit: i64, refusal: &'static str) -> Result<i64, 
     }
 }
 
-/// That the networks of a secret id lie within those of its role, if that has any.
+/// Checks that a secret ID's networks are a subset of its role's, if the role has any.
 fn check_within(outer: &[String], inner: &[String]) -> Result<(), Refusal> {
     let read = |texts: &[String]| texts.iter().filter_map(|text| Cidr::parse(text).ok()).collect::<Vec<_>>();
     if cidr::cover(&read(outer), &read(inner)) {
@@ -222,7 +223,7 @@ fn check_within(outer: &[String], inner: &[String]) -> Result<(), Refusal> {
     ))
 }
 
-/// Metadata as clients send it: a text that is a JSON object of texts, or `name=text` with commas between.
+/// Parses metadata: a JSON object of strings, or comma-separated `name=value` pairs.
 fn read_metadata(text: &str) -> Result<BTreeMap<String, String>, Refusal> {
     if text.is_empty() {
         return Ok(BTreeMap::new());

@@ -1,4 +1,4 @@
-//! `role/…/secret-id` and what is below it: secret ids are made, listed, looked up and destroyed.
+//! `role/…/secret-id` and related paths: creates, lists, looks up and destroys secret IDs.
 
 use keyward_model::{Id, Secret};
 use keyward_wire::answer::{Answer, Form};
@@ -20,14 +20,14 @@ const NAME: Field = Field::captured("role_name");
 const SECRET_ID: Field = Field::text("secret_id");
 const ACCESSOR: Field = Field::text("secret_id_accessor");
 
-/// A secret id that is drawn.
+/// Creates a random secret ID.
 pub(super) async fn create(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let drawn = Secret::new(Id::random(context.worker.app.barrier.entropy()).to_uuid());
     issue(context, name, &drawn, &FIELDS).await
 }
 
-/// A secret id that the caller chose.
+/// Creates a secret ID chosen by the caller.
 pub(super) async fn create_custom(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let fields = [&FIELDS[..], &[SECRET_ID]].concat();
     context.params.check(&fields)?;
@@ -61,7 +61,7 @@ async fn issue(context: &Context<'_>, name: &str, text: &Secret<String>, fields:
     Ok(context.with_parameter_warnings(answer, fields))
 }
 
-/// The accessors of a role's secret ids.
+/// Lists the accessors of a role's secret IDs.
 pub(super) fn list(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let fields = [&listing::FIELDS[..], &[NAME]].concat();
     context.params.check(&fields)?;
@@ -92,7 +92,7 @@ pub(super) fn look_up_accessor(context: &Context<'_>, name: &str) -> Result<Answ
     }
 }
 
-/// Destroys a secret id; none is no error.
+/// Destroys a secret ID. A missing one is not an error.
 pub(super) async fn destroy(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let text = given(context, "secret_id")?;
     let role = role(context, name)?;
@@ -111,7 +111,7 @@ pub(super) async fn destroy_by_accessor(context: &Context<'_>, name: &str) -> Re
     }
 }
 
-/// Removes what has expired, now. The answer is that of Vault, which only begins with it.
+/// Removes expired secret IDs before responding. The response is Vault's, although Vault only starts the cleanup.
 pub(super) async fn tidy(context: &Context<'_>) -> Result<Answer, Refusal> {
     while credentials::reap(context.worker, credentials::REAP_ROWS_MAX).await? > 0 {}
     let mut answer = Answer::warned(vec![
@@ -135,7 +135,7 @@ async fn remove(context: &Context<'_>, key: &Key) -> Result<Answer, Refusal> {
         .await
 }
 
-/// What a look-up answers: nothing of what has ended.
+/// Builds a lookup response. An expired secret ID is treated as missing.
 fn shown(context: &Context<'_>, secret: Option<SecretId>, field: Field) -> Answer {
     let now = context.worker.app.barrier.judged_at();
     match secret.filter(|secret| !secret.is_expired(now)) {
@@ -144,7 +144,7 @@ fn shown(context: &Context<'_>, secret: Option<SecretId>, field: Field) -> Answe
     }
 }
 
-/// A parameter that must be there, without the blanks around it.
+/// Returns a required parameter, trimmed.
 fn given(context: &Context<'_>, field: &str) -> Result<Secret<String>, Refusal> {
     let text = context.params.string(field)?.map(|text| Secret::new(text.trim().to_owned()));
     text.filter(|text| !text.expose().is_empty()).ok_or_else(|| Refusal::malformed(format!("missing {field}")))

@@ -1,4 +1,4 @@
-//! `role/…/token-ttl` and the like: the settings of a role that have endpoints of their own.
+//! `role/…/token-ttl` and similar paths: role settings that have their own endpoints.
 
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
@@ -12,10 +12,10 @@ use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::error::Refusal;
 
-/// Three endpoints for each: a setting is read, set, and set back.
+/// Defines a read, a write and a reset endpoint for each setting.
 macro_rules! endpoints {
     ($($at:literal: $setting:ident,)*) => {
-        /// All endpoints of single settings.
+        /// The endpoints of all individual settings.
         pub(super) const ENDPOINTS: &[Endpoint] = &[$(
             Endpoint {
                 name: concat!("approle.role.", $at, ".read"),
@@ -54,7 +54,7 @@ endpoints! {
     "token-max-ttl": TOKEN_MAX_TTL,
 }
 
-/// Fixed when a role is made.
+/// Read-only: the setting is fixed when the role is created.
 pub(super) const LOCAL_SECRET_IDS: Endpoint = Endpoint {
     name: "approle.role.local-secret-ids.read",
     at: "role/*/local-secret-ids",
@@ -72,7 +72,7 @@ const SECRET_ID_BOUND_CIDRS: Setting =
     Setting { missing: None, ..Setting::new(&["secret_id_bound_cidrs"], r#"{"secret_id_bound_cidrs":null}"#) };
 const BOUND_CIDR_LIST: Setting = Setting {
     missing: None,
-    warning: Some("bound_cidr_list is the old name of secret_id_bound_cidrs: read that"),
+    warning: Some("bound_cidr_list is the old name of secret_id_bound_cidrs; read that instead"),
     ..Setting::new(&["bound_cidr_list"], "{}")
 };
 const TOKEN_BOUND_CIDRS: Setting =
@@ -84,13 +84,13 @@ const TOKEN_MAX_TTL: Setting = Setting::new(&["token_max_ttl"], r#"{"token_max_t
 /// A setting of a role.
 #[derive(Clone, Copy, Debug)]
 struct Setting {
-    /// Its parameters: the name of now, then an old one where there is one.
+    /// Parameter names: the current one, then the legacy one, if any.
     names: &'static [&'static str],
-    /// What is said to be missing where none is given; `None` where that changes nothing.
+    /// The name reported as missing if no parameter is given; `None` if such a write is a no-op.
     missing: Option<&'static str>,
-    /// What a role has by itself, as the body that sets it.
+    /// The request body that restores the default.
     unset: &'static str,
-    /// Said with every read.
+    /// Warning added to every read.
     warning: Option<&'static str>,
 }
 
@@ -100,13 +100,13 @@ impl Setting {
     }
 }
 
-/// One setting, with its old name where it was set by that.
+/// Reads one setting, also under its legacy name if it was set by that name.
 fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
     let mut shown = find(context, name)?.ok_or(Refusal::Absent)?.shown();
     let mut data = Map::new();
     for (at, name) in setting.names.iter().enumerate() {
         match shown.remove(*name) {
-            // Networks that are not set are null here.
+            // This endpoint returns null for an empty CIDR list.
             Some(value) if value == json!([]) && name.ends_with("_cidrs") => data.insert((*name).into(), Value::Null),
             Some(value) => data.insert((*name).into(), value),
             None if at == 0 => data.insert((*name).into(), Value::Null),
@@ -118,7 +118,7 @@ fn read(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, 
     Ok(context.with_parameter_warnings(answer, &role::fields()))
 }
 
-/// Sets one setting, whatever else is given.
+/// Writes one setting and ignores other parameters.
 async fn write(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
     if setting.names.iter().all(|name| context.params.get(name).is_none())
         && let Some(missing) = setting.missing
@@ -127,13 +127,13 @@ async fn write(context: &Context<'_>, name: &str, setting: &Setting) -> Result<A
     }
     let body = only(context.params, setting.names);
     match change(context, name, &parameters(&body)?, false).await {
-        // Here, as in Vault, a network that is none is the caller's mistake.
+        // On this endpoint an invalid CIDR block is a client error, as in Vault.
         Err(Refusal::Unnamed(text)) if text.contains("CIDR") => Err(Refusal::Malformed(text)),
         changed => changed,
     }
 }
 
-/// Sets one setting to what a role has by itself; no role is no error.
+/// Resets one setting to its default. A missing role is not an error.
 async fn reset(context: &Context<'_>, name: &str, setting: &Setting) -> Result<Answer, Refusal> {
     match change(context, name, &parameters(setting.unset)?, false).await {
         Err(Refusal::UnsupportedPath) => Ok(Answer::no_content()),

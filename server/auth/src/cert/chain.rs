@@ -1,4 +1,4 @@
-//! Whether a role trusts a certificate: it is the role's own, or webpki finds a path to one of the role's authorities.
+//! Chain verification. A role trusts a certificate if it pins it, or if webpki finds a path to one of the role's CAs.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use keyward_node::tls::client::CHAIN_BYTES_MAX;
 use keyward_node::tls::client::CHAIN_LENGTH_MAX;
 use keyward_node::tls::client::ClientCertificate;
 
-/// A client's chain whose leaf is within its dates, and of which nothing is revoked.
+/// A client's chain whose leaf is within its validity period and in which no certificate is revoked.
 pub(super) struct Presented<'a> {
     pub(super) leaf: Leaf<'a>,
     chain: &'a ClientCertificate,
@@ -43,7 +43,7 @@ impl<'a> Presented<'a> {
         Ok(presented)
     }
 
-    /// Whether the role names exactly this certificate.
+    /// Returns whether the role pins exactly this certificate.
     pub(super) fn is_pinned_by(&self, role: &Role) -> bool {
         role.trusted().first() == Some(self.chain.leaf())
     }
@@ -63,7 +63,7 @@ impl<'a> Presented<'a> {
             if !authority.is_ca() {
                 continue;
             }
-            // webpki does not look at the dates of a trust anchor.
+            // webpki does not check the validity period of a trust anchor.
             match self.find_path(der).map(|()| self.check_current(&authority)) {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(why)) => cause = Some(why),
@@ -80,7 +80,7 @@ impl<'a> Presented<'a> {
     fn find_path(&self, authority: &CertificateDer<'_>) -> Result<(), Error> {
         let (anchors, leaf) =
             ([webpki::anchor_from_trusted_cert(authority)?], EndEntityCert::try_from(self.chain.leaf())?);
-        // The handshake proved the key that the other parser found.
+        // Both parsers must find the same key, since the handshake proved possession of only one.
         if leaf.subject_public_key_info().as_ref() != self.leaf.parsed.public_key().raw {
             return Err(Error::BadDer);
         }
@@ -107,7 +107,7 @@ fn explained(error: &Error) -> String {
             "the certificate is X.509 version 1; issue it with extendedKeyUsage=clientAuth".into()
         }
         Error::RequiredEkuNotFoundContext(_) => "the extended key usage lacks clientAuth".into(),
-        Error::CaUsedAsEndEntity => "the certificate is that of an authority; issue it with CA:FALSE".into(),
+        Error::CaUsedAsEndEntity => "the certificate is a CA certificate; issue it with CA:FALSE".into(),
         Error::CertExpired { .. } | Error::CertNotValidYet { .. } => {
             "an intermediate certificate has expired or is not valid yet".into()
         }

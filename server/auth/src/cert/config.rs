@@ -1,4 +1,4 @@
-//! `config`: the settings of a mount. It works without any.
+//! `config`: the optional settings of a mount.
 
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
@@ -15,14 +15,14 @@ use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Prepared;
 use keyward_core::error::Refusal;
 
-/// Under the names of the parameters.
+/// The mount's settings. Fields are named after the API parameters.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Config {
-    /// Tokens are renewed without their certificate.
+    /// Allows token renewal without the certificate.
     pub(super) disable_binding: bool,
-    /// The alias gets the metadata of the token, for templates in policies.
+    /// Copies the token's metadata to the alias, for policy templates.
     pub(super) enable_identity_alias_metadata: bool,
-    /// Kept for clients that compare it.
+    /// Unused; stored for clients that compare it.
     ocsp_cache_size: i64,
 }
 

@@ -20,13 +20,13 @@ use crate::entries::Entry;
 use crate::import::prepared;
 use crate::text::{given, pem, quoted, unsupported};
 
-/// The serial numbers of a list, in decimal. As in OpenBao they count for every authority of the mount.
+/// The serial numbers of a CRL, in decimal. As in OpenBao, they apply to every CA of the mount.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Crl {
     serials: BTreeSet<String>,
 }
 
-/// All lists of a mount, by name.
+/// All CRLs of a mount, by name.
 pub(super) struct Revoked(Vec<(String, Arc<Parsed<Crl>>)>);
 
 impl Entry for Crl {
@@ -70,7 +70,7 @@ impl Revoked {
         Ok(Self(lists))
     }
 
-    /// Refuses a certificate that is on a list.
+    /// Rejects a revoked certificate.
     pub(super) fn check(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         match self.list_with(&certificate.serial.to_string()) {
             Some(name) => Err(format!("{} is revoked by crls/{name}", quoted(&certificate.subject().to_string()))),
@@ -78,13 +78,13 @@ impl Revoked {
         }
     }
 
-    /// The name of a list that has this serial number.
+    /// Returns the name of a CRL that contains this serial number.
     pub(super) fn list_with(&self, serial: &str) -> Option<&str> {
         self.0.iter().find(|(_, list)| list.serials.contains(serial)).map(|(name, _)| name.as_str())
     }
 }
 
-/// A list that comes from a Vault, which kept only its serial numbers.
+/// Imports a CRL from Vault, which stores only its serial numbers.
 pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let serials = given.read::<String>()?.split_whitespace().map(str::to_owned).collect();
     prepared(at, Crl { serials }, None)

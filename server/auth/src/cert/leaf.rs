@@ -1,4 +1,4 @@
-//! What a client's certificate says: its names and extensions.
+//! Names and extensions of a client certificate.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,8 @@ impl<'a> Leaf<'a> {
         Ok(Self { parsed, common_name, units, organizations, dns_names, emails, uris })
     }
 
-    /// The caller's name: the common name, or else the first URI, as in a SPIFFE certificate, or the first DNS name.
+    /// Returns the alias name: the common name, else the first URI (as in a SPIFFE certificate), else the first DNS
+    /// name.
     pub(super) fn alias(&self) -> Option<&String> {
         std::iter::once(&self.common_name).chain(&self.uris).chain(&self.dns_names).find(|name| !name.is_empty())
     }
@@ -55,7 +56,7 @@ impl<'a> Leaf<'a> {
         Some(text.and_then(|text| String::from_utf8(text.data.to_vec()).ok()).unwrap_or_default())
     }
 
-    /// The metadata that tells this certificate from others.
+    /// Returns the metadata that identifies this certificate.
     pub(super) fn metadata(&self) -> BTreeMap<String, String> {
         let (mut subject, mut authority) = (&[][..], &[][..]);
         for extension in self.parsed.extensions() {

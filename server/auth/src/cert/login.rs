@@ -1,4 +1,4 @@
-//! `login`: the certificate of the connection becomes a token, which is renewed only with the same certificate.
+//! `login`: exchanges the connection's client certificate for a token. Renewal requires the same certificate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,9 +23,9 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::Asserted;
 use keyward_core::identity::token::Token;
 
-/// The answer to every wrong certificate and role.
+/// The error for every invalid certificate or role.
 const WRONG: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");
-/// Where the metadata of a token names its role.
+/// Token metadata key that holds the role name.
 const ROLE: &str = "cert_name";
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
@@ -55,7 +55,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     Ok(Claim::new(move |draft| role.confirm(draft).map(|()| who.clone())))
 }
 
-/// The role that the request names. Without a name, the first that fits: those for exactly this certificate, then by name.
+/// Selects the role named in the request, or else the first match: roles that pin this certificate first, then in name
+/// order.
 async fn choose(context: &Context<'_>, presented: &Presented<'_>) -> Result<(String, Arc<Parsed<Role>>), Refusal> {
     let (worker, mount, named) =
         (context.worker, context.mount()?, given(context.params, "name")?.to_ascii_lowercase());
@@ -73,14 +74,14 @@ async fn choose(context: &Context<'_>, presented: &Presented<'_>) -> Result<(Str
             Ok(()) => return Ok((name, role)),
             Err(cause) => refused.push(format!("role {}: {cause}", quoted(&name))),
         }
-        // Each role may cost signatures, and other requests share this thread.
+        // Each role may need signature checks, and other requests share this thread.
         tokio::task::yield_now().await;
     }
     let cause = if refused.is_empty() { "the mount has no roles".to_owned() } else { refused.join("; ") };
     Err(causes::refuse(context, WRONG, &cause))
 }
 
-/// What a token of the role may be by now.
+/// Checks the certificate for a renewal and returns the role's current token settings.
 pub(super) fn renew(
     draft: &mut Draft<'_>,
     mount: &Mount,

@@ -1,4 +1,4 @@
-//! `certs/<name>`: an authority or a single certificate that is trusted, the names that may log in, and what they get.
+//! `certs/<name>`: a trusted CA or single certificate, the names allowed to log in, and their token settings.
 
 use std::sync::OnceLock;
 
@@ -37,7 +37,7 @@ const FIELDS: [Field; 13] = [
     Field::texts("required_extensions"),
 ];
 
-/// A role, under the names of its parameters. Lists that were never set are shown as null.
+/// A role. Fields are named after the API parameters; lists that were never set are returned as null.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Role {
     certificate: String,
@@ -74,7 +74,7 @@ impl Entry for Role {
         if params.bool("ocsp_enabled")? == Some(true) {
             return Err(unsupported("OCSP", "write a revocation list to crls/NAME"));
         }
-        // The oldest name of `token_ttl`; the newer ones win.
+        // `lease` is the oldest alias of `token_ttl`; the newer names take precedence.
         set(&mut self.token.ttl_s, params.duration("lease")?);
         let warnings = entries::update_token(params, mount, &mut self.token)?;
         set(&mut self.certificate, params.string("certificate")?);
@@ -108,7 +108,8 @@ impl Entry for Role {
 }
 
 impl Role {
-    /// Its certificates. If the first one is an authority, all authorities among them are trusted; otherwise the first one alone.
+    /// Returns the role's certificates. If the first is a CA, all CAs among them are trusted; otherwise only the first
+    /// is.
     pub(super) fn trusted(&self) -> &[CertificateDer<'static>] {
         self.trusted.get_or_init(|| {
             CertificateDer::pem_slice_iter(pem(&self.certificate).as_bytes())

@@ -1,4 +1,4 @@
-//! `entity-alias`: the names of entities at the log-in methods.
+//! `entity-alias`: the names of entities in auth methods.
 
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -28,7 +28,7 @@ const FIELDS: [Field; 5] = [
 const NOT_NAMED: Refusal =
     Refusal::Malformed(std::borrow::Cow::Borrowed("'id' or 'mount_accessor' and 'name' must be provided"));
 
-/// The family.
+/// The entity alias endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.entity-alias.write",
@@ -71,7 +71,7 @@ fn read(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
 }
 
-/// Makes an alias, or changes the one that has this id or stands at this place.
+/// Creates an alias, or updates the one with this ID or with this mount and name.
 async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let place = place(context)?;
@@ -99,7 +99,7 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refu
         .await
 }
 
-/// The alias that a request names, at the place and with the entity that it wants.
+/// Finds or creates the alias that a request names, and sets the requested mount, name and entity.
 fn wanted(
     draft: &mut Draft<'_>,
     id: Option<&str>,

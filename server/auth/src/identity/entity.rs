@@ -1,4 +1,4 @@
-//! `entity`: people and machines, whichever way they log in.
+//! `entity`: people and machines, independent of how they log in.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ const FIELDS: [Field; 5] = [
     Field::bool("disabled"),
 ];
 
-/// The family.
+/// The entity endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.entity.write",
@@ -101,7 +101,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = reads("entity");
 const WRITE: Endpoint = changes("entity");
 
-/// What the path names an entity by.
+/// The ID or name by which a path refers to an entity.
 #[derive(Clone, Copy)]
 enum Key<'a> {
     Id(&'a str),
@@ -117,7 +117,7 @@ impl Key<'_> {
     }
 }
 
-/// What a request changes; what it does not give stays.
+/// The fields that a request sets. Absent fields are left unchanged.
 struct Wish {
     metadata: Option<BTreeMap<String, String>>,
     policies: Option<Vec<String>>,
@@ -133,7 +133,7 @@ fn read(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
 }
 
-/// Makes an entity, or changes the one that has this id or this name.
+/// Creates an entity, or updates the one with this ID or name.
 async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let wish = Wish {

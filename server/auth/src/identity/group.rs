@@ -27,7 +27,7 @@ const FIELDS: [Field; 7] = [
     Field::texts("member_group_ids"),
 ];
 
-/// The family.
+/// The group endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.group.write",
@@ -96,7 +96,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = reads("group");
 const WRITE: Endpoint = changes("group");
 
-/// What the path names a group by.
+/// The ID or name by which a path refers to a group.
 #[derive(Clone, Copy)]
 enum Key<'a> {
     Id(&'a str),
@@ -121,7 +121,7 @@ fn read(context: &Context<'_>, key: Key<'_>) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
 }
 
-/// Makes a group, or changes the one that has this id or this name. What is not given stays.
+/// Creates a group, or updates the one with this ID or name. Absent fields are left unchanged.
 async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let kind = match text(context, "type")? {
@@ -164,7 +164,7 @@ async fn write(context: &Context<'_>, id: Option<String>, name: Option<String>) 
         .await
 }
 
-/// The group that a request names, with its name and kind, and whether it is new.
+/// Finds or creates the group that a request names, with the requested name and type. Also returns whether it is new.
 fn wanted(
     draft: &mut Draft<'_>,
     id: Option<&str>,
@@ -196,7 +196,7 @@ fn wanted(
     Ok((group, false))
 }
 
-/// A name for a group that nobody named.
+/// Generates an unused name for a group created without one.
 pub(super) fn free_name(draft: &mut Draft<'_>) -> Result<String, Refusal> {
     loop {
         let mut drawn = [0; 4];

@@ -1,4 +1,4 @@
-//! `group-alias`: what log-in methods call external groups.
+//! `group-alias`: the names of external groups in auth methods.
 
 use keyward_model::Id;
 use keyward_state::Draft;
@@ -22,7 +22,7 @@ use keyward_core::identity::subjects::rows;
 const FIELDS: [Field; 4] =
     [Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];
 
-/// The family.
+/// The group alias endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.group-alias.write",
@@ -56,7 +56,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = reads("group-alias");
 const WRITE: Endpoint = changes("group-alias");
 
-/// The group that has the alias with this id, and the alias.
+/// Finds the alias with this ID and its group.
 fn find(rows: &mut impl rows::Rows, id: &str) -> Result<Option<(Group, GroupAlias)>, Refusal> {
     let group = Id::from_uuid(id).map_or(Ok(None), |id| rows::group_with_alias(rows, id))?;
     Ok(group.and_then(|group| group.alias.clone().map(|alias| (group, alias))))
@@ -71,7 +71,7 @@ fn read(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
 }
 
-/// Gives an external group this alias, in place of the one that it had. A new alias that names no group gets a new one.
+/// Sets the alias of an external group, replacing any previous one. A new alias without a group gets a new group.
 async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let place = place(context)?.ok_or(Refusal::malformed("'mount_accessor' and 'name' must be provided"))?;
@@ -93,7 +93,7 @@ async fn write(context: &Context<'_>, id: Option<String>) -> Result<Answer, Refu
         .await
 }
 
-/// The group that is to have an alias, and that alias, which may have been another group's.
+/// Resolves the target group and its alias, detaching the alias from another group if necessary.
 fn wanted(
     draft: &mut Draft<'_>,
     id: Option<&str>,

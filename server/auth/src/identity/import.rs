@@ -1,4 +1,5 @@
-//! Entities, aliases and groups that come from a Vault. They keep their ids: tokens, templates and metadata name them so.
+//! Imports entities, aliases and groups from Vault. IDs are preserved, since tokens, templates and metadata refer to
+//! them.
 
 use keyward_api::import::content;
 use keyward_core::error::Refusal;
@@ -9,7 +10,7 @@ use keyward_core::tables::ledger::Ledger;
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::{Columns, Draft};
 
-/// Each membership is a thing of its own, so that one added there and one removed here do not conflict.
+/// Each membership is a separate item, so that adding one at the source and removing another here do not conflict.
 pub(super) const IMPORTERS: &[Importer] = &[
     Importer {
         below: "entity/id/",
@@ -86,7 +87,8 @@ fn entity<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     }))
 }
 
-/// Its aliases go with it. If it was merged into another at the source, they come again as that one's.
+/// Removes an entity and its aliases. If it was merged at the source, the aliases are imported again under the
+/// surviving entity.
 fn remove_entity(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
     let id = id_of(at.name)?;
     for alias in rows::belongings(draft, id)?.aliases {
@@ -124,8 +126,10 @@ fn alias<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     }))
 }
 
-/// Whoever logged in for the first time on both sides has two entities. The one here becomes part of the source's, if nobody
-/// has given it anything.
+/// Returns the local entity that a login created for this alias, or an error if it has been modified.
+///
+/// A client whose first login happened on both servers has two entities. The local one is merged into the source's,
+/// provided that nothing was added to it.
 fn made_by_a_login(draft: &mut Draft<'_>, alias: &Alias, place: &Place) -> Result<Entity, Refusal> {
     let entity = rows::entity(draft, alias.entity)?.ok_or_else(|| Refusal::internal("an alias has no entity"))?;
     let is_bare = entity.policies.is_empty() && entity.metadata.is_empty() && alias.custom_metadata.is_empty();
@@ -161,7 +165,7 @@ fn place(draft: &mut Draft<'_>, at: At<'_>, alias: &content::Alias) -> Result<Pl
     Ok(Place::at(&mount.ok_or(waits("the log-in method of the alias is not here"))?, &alias.name))
 }
 
-/// That an entity or a group is in a group.
+/// Membership of an entity or a group in a group.
 #[derive(Clone, Copy)]
 struct Membership {
     of: Id,
@@ -170,7 +174,7 @@ struct Membership {
 }
 
 impl Membership {
-    /// `<group>/entity/<id>` or `<group>/group/<id>`.
+    /// Parses `<group>/entity/<id>` or `<group>/group/<id>`.
     fn named(name: &str) -> Result<Self, Refusal> {
         let (of, (group, member)) = match (name.split_once("/entity/"), name.split_once("/group/")) {
             (Some(ids), _) => (rows::ENTITY_MEMBERS, ids),

@@ -1,4 +1,4 @@
-//! Lists of ids and of names, in pages, each with what helps to choose.
+//! Paginated lists of IDs and names, with `key_info` for each key.
 
 use keyward_model::{Id, Table};
 use keyward_state::draft::open;
@@ -16,16 +16,16 @@ use keyward_core::authorization::rights::Rights;
 use keyward_core::identity::subjects::rows::Seen;
 use keyward_core::identity::subjects::rows::key;
 
-/// Rows that are read at a time.
+/// Number of rows read per batch.
 const ROWS_PER_LOOK: usize = 256;
 
-/// What a list says of the thing with this id, and under which name; `None` if it is gone.
+/// Returns the list key and `key_info` of the item with this ID, or `None` if it no longer exists.
 type Describe = fn(&mut Seen<'_>, &MountTable, Id) -> Result<Option<(String, Value)>, Refusal>;
 
-/// What has rows by id below `of`, in the order of its ids. Reads no more than the page.
+/// Lists the items stored by ID under `of`, in ID order. Reads only the requested page.
 ///
 /// # Errors
-/// There is nothing.
+/// The list is empty.
 pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let mut after = match context.params.string("after")?.filter(|after| !after.is_empty()) {
@@ -51,10 +51,10 @@ pub(super) fn by_id(context: &Context<'_>, of: Id, describe: Describe) -> Result
     page.answer()
 }
 
-/// What has a name below `of`, in the order of the names in lower case.
+/// Lists the items stored by name under `of`, ordered by lower-case name.
 ///
 /// # Errors
-/// There is nothing.
+/// The list is empty.
 pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let after = context.params.string("after")?.unwrap_or_default().to_ascii_lowercase().into_bytes();
@@ -79,14 +79,14 @@ pub(super) fn by_name(context: &Context<'_>, of: Id, describe: Describe) -> Resu
     page.answer()
 }
 
-/// A list in the making.
+/// Builder for one page of a list.
 struct Page<'a> {
     context: &'a Context<'a>,
     keys: &'a Keys,
     describe: Describe,
-    /// How many names may still be added.
+    /// Number of names that may still be added.
     room: usize,
-    /// Where the policy hides names.
+    /// Set if the policy filters the listed keys.
     rights: Option<Rights<'a>>,
     names: Vec<String>,
     info: Map<String, Value>,

@@ -1,4 +1,4 @@
-//! `lookup`: an entity or a group by whatever is known of it.
+//! `lookup`: finds an entity or a group by ID, name or alias.
 
 use keyward_model::Id;
 use keyward_policy::Operation;
@@ -21,7 +21,7 @@ const FIELDS: [Field; 5] = [
     Field::text("alias_mount_accessor"),
 ];
 
-/// The family.
+/// The lookup endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "identity.lookup.entity",
@@ -39,7 +39,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-/// What something is asked for by.
+/// The criterion of a lookup.
 enum By {
     Name(String),
     Id(Option<Id>),
@@ -69,7 +69,7 @@ fn by(context: &Context<'_>) -> Result<By, Refusal> {
     }
 }
 
-/// `find`, if there is an id; nothing without one.
+/// Calls `find` with the ID, or returns `None` if there is no ID.
 fn found<R: Rows, T>(
     rows: &mut R,
     id: Option<Id>,

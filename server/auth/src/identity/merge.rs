@@ -1,4 +1,4 @@
-//! `entity/merge`: entities that turn out to be one.
+//! `entity/merge`: merges entities that represent the same client.
 
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
@@ -18,7 +18,7 @@ const FIELDS: [Field; 4] = [
     Field::bool("force"),
 ];
 
-/// The family.
+/// The merge endpoint.
 pub(super) const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "identity.entity.merge",
     at: "entity/merge",

@@ -1,4 +1,4 @@
-//! Entities, aliases and groups as clients of Vault know them.
+//! Entities, aliases and groups in the JSON format of Vault's API.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use keyward_core::identity::subjects::rows;
 use keyward_core::identity::subjects::rows::Rows;
 use keyward_core::identity::subjects::rows::Seen;
 
-/// The one namespace, as Vault calls it.
+/// Vault's name for the root namespace, the only one in Keyward.
 const NAMESPACE: &str = "root";
 
 /// An entity, with its aliases and groups.
@@ -46,7 +46,7 @@ pub(super) fn entity(rows: &mut impl Rows, mounts: &MountTable, entity: &Entity)
     }))
 }
 
-/// An alias, alone or in its entity.
+/// An alias, returned on its own or as part of its entity.
 pub(super) fn alias(mounts: &MountTable, alias: &Alias) -> Value {
     let mut shown = placed(mounts, alias.id, alias.entity, &alias.place, (alias.created, alias.updated));
     shown["custom_metadata"] = notes(&alias.custom_metadata);
@@ -83,7 +83,7 @@ pub(super) fn group_alias(mounts: &MountTable, group: Id, alias: &GroupAlias) ->
     placed(mounts, alias.id, group, &alias.place, (alias.created, alias.updated))
 }
 
-/// What a list of ids says of an entity.
+/// The `key_info` of an entity in a list of IDs.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -97,7 +97,7 @@ pub(super) fn entity_by_id(
     Ok(Some((id.to_uuid(), json!({ "aliases": aliases, "name": entity.name }))))
 }
 
-/// What a list of names says of an entity.
+/// The `key_info` of an entity in a list of names.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -111,7 +111,7 @@ pub(super) fn entity_by_name(
     Ok(Some((entity.name, json!({ "aliases": aliases, "id": id.to_uuid() }))))
 }
 
-/// What a list says of an alias.
+/// The `key_info` of an entity alias.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -126,7 +126,7 @@ pub(super) fn alias_by_id(
     Ok(Some((id.to_uuid(), shown)))
 }
 
-/// What a list of ids says of a group.
+/// The `key_info` of a group in a list of IDs.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -137,7 +137,7 @@ pub(super) fn group_by_id(rows: &mut Seen<'_>, _: &MountTable, id: Id) -> Result
     Ok(Some((id.to_uuid(), shown)))
 }
 
-/// What a list of names says of a group.
+/// The `key_info` of a group in a list of names.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -148,7 +148,7 @@ pub(super) fn group_by_name(rows: &mut Seen<'_>, _: &MountTable, id: Id) -> Resu
     Ok(Some((group.name, shown)))
 }
 
-/// What a list says of a group's alias.
+/// The `key_info` of a group alias.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -179,7 +179,7 @@ fn aliases_in_brief(rows: &mut Seen<'_>, mounts: &MountTable, entity: Id) -> Res
     Ok(aliases.collect())
 }
 
-/// A name, and the log-in method that knows it. Of one that is disabled only the accessor is left.
+/// An alias name and its auth mount. For a disabled mount only the accessor remains.
 fn brief(mounts: &MountTable, place: &Place) -> Value {
     let mount = mounts.iter().find(|mount| mount.id == place.mount);
     json!({
@@ -206,7 +206,7 @@ fn uuids<'a>(ids: impl IntoIterator<Item = &'a Id>) -> Vec<Value> {
     ids.into_iter().map(|id| id.to_uuid().into()).collect()
 }
 
-/// A list; `null` if there is nothing in it.
+/// A JSON array, or `null` if the list is empty.
 fn some(list: Vec<Value>) -> Value {
     if list.is_empty() { Value::Null } else { list.into() }
 }

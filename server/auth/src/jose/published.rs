@@ -1,4 +1,5 @@
-//! Keys that an issuer publishes: fetched when a log-in needs them, by one request at a time, and kept through an outage.
+//! Cache of an issuer's published keys. They are fetched when a login needs them, one request at a time, and remain
+//! usable during an outage.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,14 +13,14 @@ use crate::remote::Trust;
 
 /// Seconds after which the keys are fetched again.
 const FRESH_S: i64 = 300;
-/// Seconds for which the last keys count while the issuer does not answer.
+/// Seconds for which cached keys remain usable while the issuer is unavailable.
 const USABLE_S: i64 = 24 * 3600;
-/// Seconds between two fetches, however many tokens name an unknown key.
+/// Minimum seconds between fetches, regardless of how many tokens name an unknown key.
 const PAUSE_S: i64 = 5;
-/// How long a log-in that the old keys accept waits for new ones.
+/// How long a login waits for fresh keys when stale ones are available.
 const STALE_WAIT: Duration = Duration::from_secs(1);
 
-/// What was fetched: the keys, and what else a method needs to know of the issuer.
+/// The result of a fetch: the keys, and any issuer metadata that the auth method needs.
 pub(in crate) struct Document<T> {
     pub(in crate) keys: KeySet,
     pub(in crate) issuer: T,
@@ -27,7 +28,7 @@ pub(in crate) struct Document<T> {
 
 type Fetching<T> = Pin<Box<dyn Future<Output = Result<Document<T>, String>>>>;
 
-/// The keys of one issuer, for all threads.
+/// The cached keys of one issuer, shared by all threads.
 pub(in crate) struct Published<T> {
     trust: Arc<Trust>,
     fetch: Box<dyn Fn(Arc<Trust>) -> Fetching<T> + Send + Sync>,
@@ -35,17 +36,17 @@ pub(in crate) struct Published<T> {
 }
 
 struct State<T> {
-    /// The last good answer, and its second.
+    /// The last successful result and its time in Unix seconds.
     known: Option<(Arc<Document<T>>, i64)>,
     /// When the last fetch ended.
     tried_s: Option<i64>,
-    /// Why it failed.
+    /// The error of the last fetch, if it failed.
     failure: Option<String>,
     running: bool,
 }
 
 impl<T: 'static> Published<T> {
-    /// Nothing is fetched yet.
+    /// Creates an empty cache. Keys are fetched on first use.
     pub(in crate) fn new<F>(trust: Trust, fetch: impl Fn(Arc<Trust>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Document<T>, String>> + 'static,
@@ -54,7 +55,7 @@ impl<T: 'static> Published<T> {
         Self { trust: Arc::new(trust), fetch: Box::new(move |trust| Box::pin(fetch(trust))), state }
     }
 
-    /// What the issuer publishes.
+    /// Returns the issuer's document, fetching it if the cached one is stale.
     pub(in crate) async fn current(&self) -> Result<Arc<Document<T>>, String> {
         if let Some(fresh) = self.younger_than(FRESH_S) {
             return Ok(fresh);
@@ -66,12 +67,12 @@ impl<T: 'static> Published<T> {
             self.wait(STALE_WAIT).await;
         }
         self.younger_than(USABLE_S).ok_or_else(|| {
-            let why = self.failure().unwrap_or_else(|| "the issuer did not answer in time".into());
+            let why = self.failure().unwrap_or_else(|| "the request to the issuer timed out".into());
             format!("the keys cannot be fetched: {why}")
         })
     }
 
-    /// Verifies a signature. If the known keys refuse it, the issuer may have rotated them, and is asked again.
+    /// Verifies a signature. If the cached keys reject it, fetches them again, since the issuer may have rotated them.
     pub(in crate) async fn verify(&self, token: &Jwt<'_>) -> Result<(Claims, Arc<Document<T>>), String> {
         let known = self.current().await?;
         let cause = match known.keys.verify(token) {
@@ -96,7 +97,7 @@ impl<T: 'static> Published<T> {
         self.state.borrow().failure.clone()
     }
 
-    /// Starts a fetch in a task of its own, unless one is running or has just ended.
+    /// Spawns a fetch, unless one is running or has just finished.
     fn start_fetch(&self) {
         let now_s = self.trust.now_s();
         let is_due = self.state.send_if_modified(|state| {
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn keys_are_refreshed_and_outlast_an_outage_for_a_day() {
+    async fn keys_are_refreshed_and_stay_usable_for_a_day_of_outage() {
         let (clock, fetches) = (Arc::new(ManualClock::new(Timestamp(0))), Arc::new(AtomicU32::new(0)));
         let counted = Arc::clone(&fetches);
         let published = Published::new(Trust::at(Arc::<ManualClock>::clone(&clock)), move |_| {

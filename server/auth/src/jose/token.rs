@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::is_algorithm;
 use crate::text::quoted;
 
-/// Bytes of a token.
+/// Maximum token size in bytes.
 const BYTES_MAX: usize = 64 << 10;
 
 /// A token whose signature is not verified yet.
@@ -21,7 +21,7 @@ pub struct Jwt<'a> {
     payload: &'a str,
 }
 
-/// Keys and addresses in a header (`jwk`, `jku`, `x5c`, `x5u`) are never read.
+/// The JOSE header. Embedded keys and URLs (`jwk`, `jku`, `x5c`, `x5u`) are never read.
 #[derive(Deserialize)]
 pub(super) struct Header {
     pub(super) alg: String,
@@ -32,22 +32,22 @@ pub(super) struct Header {
 /// The claims of a token: a JSON object.
 pub struct Claims(Value);
 
-/// Seconds of tolerance, as roles state them: 0 is the default, and a negative number is none.
+/// Time tolerances in seconds, as configured in roles: 0 selects the default, and a negative value means none.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Leeway {
-    /// How far the issuer's clock may be off; 60 by default.
+    /// Allowed skew of the issuer's clock; 60 by default.
     pub clock_skew: i64,
-    /// The life of a token without `exp`; 150 by default.
+    /// Lifetime of a token without `exp`; 150 by default.
     pub expiration: i64,
-    /// The life of a token that has only `exp`; 150 by default.
+    /// Lifetime of a token that has only `exp`; 150 by default.
     pub not_before: i64,
 }
 
 impl<'a> Jwt<'a> {
-    /// Splits a token and reads its header.
+    /// Splits a token and parses its header.
     ///
     /// # Errors
-    /// It is too long, is no signed JWT, or names an algorithm without a public key.
+    /// The token is too long, is not a signed JWT, or does not use a public-key algorithm.
     pub fn parse(text: &'a str) -> Result<Self, String> {
         const FORM: &str = "the token is not a JWT of three base64url parts";
         if text.len() > BYTES_MAX {
@@ -70,10 +70,11 @@ impl<'a> Jwt<'a> {
         &self.header.alg
     }
 
-    /// The claims, for a caller that has somebody else verify the token. [`KeySet::verify`](super::KeySet::verify) gives them, too.
+    /// Returns the claims without verification, for callers that verify the token elsewhere. Otherwise use
+    /// [`KeySet::verify`](super::KeySet::verify).
     ///
     /// # Errors
-    /// They are no JSON object.
+    /// The claims are not a JSON object.
     pub fn unverified_claims(&self) -> Result<Claims, String> {
         let claims = decoded(self.payload).and_then(|json| serde_json::from_slice(&json).ok());
         Ok(Claims(claims.filter(Value::is_object).ok_or("the claims of the token are not a JSON object")?))
@@ -86,12 +87,12 @@ impl Claims {
         self.0.get(name).filter(|value| !value.is_null())
     }
 
-    /// The same, where a name that begins with `/` is a JSON pointer.
+    /// Like [`Self::named`], but a name that begins with `/` is a JSON pointer.
     pub fn get(&self, name: &str) -> Option<&Value> {
         if name.starts_with('/') { self.0.pointer(name).filter(|value| !value.is_null()) } else { self.named(name) }
     }
 
-    /// Adds the members of `more` that are not there yet.
+    /// Adds the members of `more` that are not already present.
     pub fn complete(&mut self, more: Value) {
         if let (Value::Object(own), Value::Object(more)) = (&mut self.0, more) {
             for (name, value) in more {
@@ -129,10 +130,10 @@ impl Claims {
         self.get(name).map(seconds).transpose()
     }
 
-    /// Checks a string claim; an empty `expected` permits any string or none.
+    /// Checks a string claim; an empty `expected` accepts any string or a missing claim.
     ///
     /// # Errors
-    /// It differs.
+    /// The claim does not match.
     pub fn check(&self, name: &str, expected: &str) -> Result<(), String> {
         match self.text(name)? {
             found if expected.is_empty() || found == Some(expected) => Ok(()),
@@ -143,7 +144,7 @@ impl Claims {
     /// Checks that the token is for one of these audiences.
     ///
     /// # Errors
-    /// It is not.
+    /// No audience matches.
     pub fn check_audience(&self, expected: &[String]) -> Result<(), String> {
         let found = self.texts("aud")?.unwrap_or_default();
         if expected.iter().any(|one| found.contains(&one.as_str())) {
@@ -152,10 +153,10 @@ impl Claims {
         Err(format!("claim \"aud\" is {}, expected one of {}", quoted(&found), quoted(expected)))
     }
 
-    /// Checks `exp`, `nbf` and `iat`. A missing end or beginning follows from the other claims and the leeway.
+    /// Checks `exp`, `nbf` and `iat`. A missing start or end is derived from the other claims and the leeway.
     ///
     /// # Errors
-    /// The token has none of them, or is not valid at `now`.
+    /// The token has none of these claims, or is not valid at `now`.
     pub fn check_times(&self, now: Timestamp, leeway: Leeway) -> Result<(), String> {
         let or = |seconds: i64, default| if seconds == 0 { default } else { seconds.max(0) };
         let start = self.time("nbf")?.max(self.time("iat")?);
@@ -180,7 +181,7 @@ fn wrong_type(name: &str, value: &Value, expected: &str) -> String {
     format!("claim {} is {}, which is not {expected}", quoted(name), quoted(value))
 }
 
-/// Reads base64url. Some issuers pad it.
+/// Decodes base64url, ignoring the padding that some issuers add.
 pub(super) fn decoded(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_holds_between_its_times() {
+    fn token_is_valid_only_within_its_time_claims() {
         let (usual, exact) = (Leeway::default(), Leeway { clock_skew: -1, ..Leeway::default() });
         for (claims, leeway, holds) in [
             (json!({}), usual, false),

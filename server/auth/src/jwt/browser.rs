@@ -1,5 +1,5 @@
-//! The authorization code flow of OpenID Connect, with PKCE. A client asks for `oidc/auth_url`, sends the browser there, and brings
-//! the code that the provider redirects to it to `oidc/callback`.
+//! The OpenID Connect authorization code flow, with PKCE. A client requests `oidc/auth_url`, opens that URL in a
+//! browser, and passes the code from the provider's redirect to `oidc/callback`.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ use keyward_core::pipeline::login::causes;
 use keyward_core::error::Refusal;
 
 const NO_CLIENT: &str = "OIDC login is not configured for this mount";
-/// Seconds that the provider's clock may be off in `auth_time`.
+/// Allowed skew of the provider's clock for `auth_time`, in seconds.
 const AUTH_TIME_SKEW_S: i64 = 60;
 
 pub(super) async fn auth_url(context: &Context<'_>) -> Result<Answer, Refusal> {
@@ -90,7 +90,8 @@ async fn discovered(context: &Context<'_>, config: &Config) -> Result<Arc<Docume
     published.current().await
 }
 
-/// The claims of the ID token that a code stands for (OpenID Connect Core, 3.1.3.7), completed by the UserInfo endpoint.
+/// Exchanges a code for an ID token, validates it (OpenID Connect Core, 3.1.3.7), and returns its claims plus those
+/// from the UserInfo endpoint.
 async fn claims(
     context: &Context<'_>,
     config: &Config,
@@ -101,7 +102,7 @@ async fn claims(
     let document = discovered(context, config).await?;
     let (provider, client) = (document.issuer.provider.as_ref().ok_or(NO_CLIENT)?, &config.public.oidc_client_id);
     let tokens = exchange(provider, config, state, code).await?;
-    let id_token = tokens["id_token"].as_str().ok_or("the provider's answer has no id_token")?;
+    let id_token = tokens["id_token"].as_str().ok_or("the provider's response has no id_token")?;
     let mut claims = issuer::verify(context, config, id_token).await?;
     claims.time("exp")?.ok_or("the ID token has no claim \"exp\"")?;
     claims.text("sub")?.ok_or("the ID token has no claim \"sub\"")?;
@@ -110,7 +111,7 @@ async fn claims(
         claims.check("azp", client)?;
     }
     if claims.text("nonce")? != Some(&state.nonce) {
-        return Err("the nonce of the ID token is not that of this log-in".into());
+        return Err("the nonce of the ID token does not match this login".into());
     }
     let earliest = state.facts.begun_s - role.max_age - AUTH_TIME_SKEW_S;
     if role.max_age > 0 && claims.time("auth_time")?.is_none_or(|at| at < earliest) {
@@ -119,15 +120,16 @@ async fn claims(
     if let (Some(userinfo), Some(access_token)) = (&provider.userinfo, tokens["access_token"].as_str()) {
         match userinfo.get("", Some(&bearer(access_token))).await {
             Ok(more) if more.get("sub") == claims.get("sub") => claims.complete(more),
-            Ok(_) => return Err("the UserInfo endpoint describes another subject than the ID token".into()),
-            // Some providers refuse their own access tokens there. A role that needs one of its claims refuses the log-in.
-            Err(error) => tracing::warn!(%error, "a log-in goes on without the claims of the UserInfo endpoint"),
+            Ok(_) => return Err("the UserInfo endpoint returned a different subject than the ID token".into()),
+            // Some providers reject their own access tokens here. The login still fails if the role needs one of these
+            // claims.
+            Err(error) => tracing::warn!(%error, "continuing login without the claims of the UserInfo endpoint"),
         }
     }
     Ok(claims)
 }
 
-/// Redeems a code. The client's credentials go in the header, or in the form if the provider refuses that.
+/// Redeems a code. Sends the client credentials in the header, then in the form if the provider rejects that.
 async fn exchange(provider: &Provider, config: &Config, state: &State, code: &str) -> Result<Value, String> {
     let client = [("client_id", &config.public.oidc_client_id), ("client_secret", config.client_secret.expose())];
     let form = |more: &[(&str, &String)]| {
@@ -154,7 +156,7 @@ async fn exchange(provider: &Provider, config: &Config, state: &State, code: &st
 /// Redirect URIs match exactly, except for the port of one on loopback (RFC 8252, 7.3).
 fn is_same_redirect(allowed: &str, asked: &str) -> bool {
     let without_port = |text: &str| {
-        // Only the normal form counts: the provider may read another one differently.
+        // Accept only normalised URLs: the provider may parse other forms differently.
         let mut url = Url::parse(text).ok().filter(|url| url.as_str() == text)?;
         url.set_port(None).ok()?;
         matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")).then_some(url)

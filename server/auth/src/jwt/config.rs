@@ -1,4 +1,5 @@
-//! `config`: which issuer a mount trusts. A write replaces all of it, so a new address never gets the old client secret.
+//! `config`: the issuer that a mount trusts. A write replaces the whole configuration, so the old client secret is
+//! never sent to a new URL.
 
 use std::sync::OnceLock;
 
@@ -53,7 +54,7 @@ pub(super) struct Config {
     keys: OnceLock<Result<Keys, String>>,
 }
 
-/// The part that a read shows, under the names of the parameters.
+/// The settings that a read returns. Fields are named after the API parameters.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Public {
     pub(super) bound_issuer: String,
@@ -67,12 +68,12 @@ pub(super) struct Public {
     pub(super) oidc_discovery_url: String,
     oidc_response_mode: String,
     oidc_response_types: Vec<String>,
-    /// Kept for clients that compare it. There are no namespaces.
+    /// Stored for clients that compare it. Keyward has no namespaces.
     namespace_in_state: bool,
 }
 
 impl Config {
-    /// The issuer's keys, prepared at the first use.
+    /// Returns the issuer's keys, initialised on first use.
     pub(super) fn keys(&self, context: &Context<'_>) -> Result<&Keys, String> {
         self.keys.get_or_init(|| Keys::of(&context.worker.app, &self.public)).as_ref().map_err(String::clone)
     }
@@ -104,7 +105,7 @@ impl Config {
         Ok(Self { public, client_secret, keys: OnceLock::new() })
     }
 
-    /// Why the issuer's keys cannot be had at the moment.
+    /// Returns the reason why the issuer's keys are currently unavailable, if they are.
     async fn trouble(&self, context: &Context<'_>) -> Result<Option<String>, Refusal> {
         let Keys::Published(published) = self.keys(context).map_err(Refusal::malformed)? else { return Ok(None) };
         let what = if self.public.jwks_url.is_empty() { "oidc discovery" } else { "jwks" };

@@ -1,4 +1,4 @@
-//! Where the keys of a mount come from: its configuration, a JWK set, or OpenID Connect Discovery.
+//! Sources of a mount's keys: its configuration, a JWK set, or OpenID Connect Discovery.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::text::quoted;
 use keyward_core::runtime::app::App;
 use keyward_core::pipeline::context::Context;
 
-/// Where an issuer describes itself.
+/// Path of an issuer's discovery document.
 pub(super) const WELL_KNOWN: &str = "/.well-known/openid-configuration";
 
 pub(super) enum Keys {
@@ -25,7 +25,7 @@ pub(super) enum Keys {
     Published(Published<Issuer>),
 }
 
-/// What discovery says; nothing for a plain JWK set.
+/// Issuer metadata from discovery; empty for a plain JWK set.
 #[derive(Default)]
 pub(super) struct Issuer {
     /// The `iss` of its tokens.
@@ -59,7 +59,7 @@ impl Keys {
     }
 }
 
-/// The claims of a token that the mount's issuer signed.
+/// Verifies that the mount's issuer signed a token, and returns its claims.
 pub(super) async fn verify(context: &Context<'_>, config: &Config, token: &str) -> Result<Claims, String> {
     let (token, Public { bound_issuer, jwt_supported_algs: algorithms, .. }) = (Jwt::parse(token)?, &config.public);
     if !algorithms.is_empty() && !algorithms.iter().any(|name| name == token.algorithm()) {
@@ -104,7 +104,7 @@ async fn discover(trust: Arc<Trust>, url: String, is_client: bool) -> Result<Doc
     fetch(trust, endpoint("jwks_uri")?.to_owned(), issuer).await
 }
 
-/// A URL of the discovery document. Only an issuer on this machine may name one without TLS.
+/// Returns a URL from the discovery document. Only an issuer on this machine may list one without TLS.
 fn endpoint<'a>(document: &'a Value, name: &str, issuer: &str) -> Result<&'a str, String> {
     let url = document[name].as_str().filter(|url| url.starts_with("https://") || issuer.starts_with("http://"));
     url.ok_or_else(|| format!("the discovery document has no https URL in `{name}`"))

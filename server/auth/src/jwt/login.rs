@@ -1,4 +1,4 @@
-//! `login`: a signed token becomes one of ours, if its claims are those that a role binds.
+//! `login`: exchanges a signed JWT for a token if its claims satisfy the role's bounds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use keyward_core::pipeline::login::causes;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::Asserted;
 
-/// The answer to every wrong token and role.
+/// The error for every invalid token or role.
 const WRONG: Refusal = Refusal::LoginFailed(
     "error validating token: the token or the role is not accepted; the server's log has the cause",
 );
-/// Groups in a token. Each is looked up while other writes wait.
+/// Maximum number of groups in a token. Each is looked up while other writes wait.
 const GROUPS_MAX: usize = 1000;
 
 pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Refusal> {
@@ -39,7 +39,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
         return Err(Refusal::malformed("missing token"));
     }
     let wrong = |cause: String| refuse(context, &name, &cause);
-    // The signature comes first: the work is the same whether or not the role exists.
+    // Verify the signature first, so that the work is the same whether or not the role exists.
     let claims = issuer::verify(context, &config, token.expose()).await.map_err(wrong)?;
     let role = role(context, &name)?;
     if role.role_type != Kind::Jwt {
@@ -72,7 +72,7 @@ pub(super) fn refuse(context: &Context<'_>, role: &str, cause: &str) -> Refusal 
     causes::refuse(context, WRONG, &format!("role {}: {cause}", quoted(role)))
 }
 
-/// Judges verified claims by a role.
+/// Checks verified claims against a role and builds the login result.
 pub(super) fn admit<'a>(
     context: &Context<'_>,
     config: Arc<Parsed<Config>>,
@@ -124,7 +124,7 @@ fn check_bounds(context: &Context<'_>, role: &Role, claims: &Claims) -> Result<(
     Ok(())
 }
 
-/// The caller's alias, metadata and groups.
+/// Extracts the client's alias, metadata and groups from the claims.
 fn caller(name: &str, role: &Role, claims: &Claims) -> Result<(String, Asserted), String> {
     let user = if role.user_claim_json_pointer { claims.get(&role.user_claim) } else { claims.named(&role.user_claim) };
     let alias = user.and_then(Value::as_str).filter(|alias| !alias.is_empty()).ok_or_else(|| {

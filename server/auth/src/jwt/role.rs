@@ -1,4 +1,4 @@
-//! `role/<name>`: which tokens of the issuer may log in, and what they get.
+//! `role/<name>`: which of the issuer's JWTs may log in, and the settings of the resulting tokens.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +41,7 @@ const FIELDS: [Field; 21] = [
     Field::bool("verbose_oidc_logging"),
 ];
 
-/// A role, under the names of its parameters. Lists that were never set are shown as null.
+/// A role. Fields are named after the API parameters; lists that were never set are returned as null.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Role {
     pub(super) role_type: Kind,
@@ -59,7 +59,7 @@ pub(super) struct Role {
     pub(super) allowed_redirect_uris: Option<Vec<String>>,
     pub(super) oidc_scopes: Option<Vec<String>>,
     pub(super) max_age: i64,
-    /// Kept for clients that compare it. Tokens are never logged.
+    /// Stored for clients that compare it. Tokens are never logged.
     verbose_oidc_logging: bool,
     pub(super) token: Settings,
 }
@@ -128,7 +128,7 @@ impl Entry for Role {
         refuse_unsupported(params)?;
         self.check().map_err(Refusal::malformed)?;
         if self.verbose_oidc_logging {
-            warnings.push("verbose_oidc_logging has no effect: the log names the cause of each refusal".into());
+            warnings.push("verbose_oidc_logging has no effect: the cause of each failed login is always logged".into());
         }
         Ok(warnings)
     }
@@ -193,7 +193,7 @@ pub(super) fn items(value: &Value) -> &[Value] {
 
 fn refuse_unsupported(params: &Params<'_>) -> Result<(), Refusal> {
     if params.strings("oauth2_metadata")?.is_some_and(|names| !names.is_empty()) {
-        return Err(unsupported("oauth2_metadata", "the provider's tokens are not kept"));
+        return Err(unsupported("oauth2_metadata", "the provider's tokens are not stored"));
     }
     if params.bool("token_policies_template_claims")? == Some(true) {
         return Err(unsupported("token_policies_template_claims", "use claim_mappings and a templated policy"));

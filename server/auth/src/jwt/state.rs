@@ -1,5 +1,6 @@
-//! The `state` of a browser log-in. No node stores it: it carries its facts under a MAC, and the nonce and the PKCE verifier are
-//! derived from it. A log-in thus survives a change of leader, and callers without a token can fill no table.
+//! The `state` parameter of a browser login. No node stores it: it carries its payload under a MAC, and the nonce and
+//! the PKCE verifier are derived from it. A login therefore survives a leader change, and unauthenticated clients
+//! cannot fill a table.
 //!
 //! The provider accepts each authorization code once, and only with the verifier of the state that it was issued for.
 
@@ -16,13 +17,13 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 
-/// Seconds that a person has to log in at the provider.
+/// Seconds that a user has to log in at the provider.
 const LIFE_S: i64 = 600;
 
-/// A log-in that has begun.
+/// A browser login in progress.
 pub(super) struct State {
     pub(super) facts: Facts,
-    /// As it travels through the browser.
+    /// The encoded form that passes through the browser.
     pub(super) text: String,
     pub(super) nonce: String,
     pub(super) verifier: Secret<String>,
@@ -51,7 +52,8 @@ impl State {
         Self::of(context, config, Facts { random, begun_s, role, redirect_uri, has_client_nonce })
     }
 
-    /// The state in the request; `None` if it has expired, or is not of this mount, provider and client.
+    /// Verifies the request's `state`. Returns `None` if it has expired or belongs to another mount, provider or
+    /// client.
     pub(super) fn resume(context: &Context<'_>, config: &Public) -> Result<Option<Self>, Refusal> {
         let text = given(context.params, "state")?;
         let bytes = text.split_once('.').and_then(|(facts, _)| URL_SAFE_NO_PAD.decode(facts).ok());
@@ -66,7 +68,7 @@ impl State {
         let (encoded, keys, mount) = (URL_SAFE_NO_PAD.encode(bytes), context.keys()?, context.mount()?.id.to_uuid());
         let client_nonce = facts.has_client_nonce.then_some(given(context.params, "client_nonce")?);
         let covered = json!([mount, config.oidc_discovery_url, config.oidc_client_id, client_nonce, encoded]);
-        // The keyed hash of tokens is an HMAC. No token begins with a NUL, since no header can carry one.
+        // The keyed token hash is an HMAC. No token begins with a NUL, since no header can carry one.
         let mac = |purpose: &str| URL_SAFE_NO_PAD.encode(token::key_of(&keys, &format!("\0oidc {purpose} {covered}")));
         Ok(Self {
             facts,

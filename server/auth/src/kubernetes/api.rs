@@ -1,4 +1,4 @@
-//! What is asked of the API server: a TokenReview, its keys, the labels of a namespace.
+//! Client for the Kubernetes API server: TokenReviews, signing keys and namespace labels.
 
 use std::sync::Arc;
 
@@ -18,23 +18,23 @@ use crate::text::pem;
 use crate::text::quoted;
 use keyward_core::runtime::app::App;
 
-/// A cluster, as a mount reaches it.
+/// A mount's client for one cluster.
 pub(super) struct Cluster {
     /// The configured keys, if there are any.
     pub(super) keys: Option<KeySet>,
-    /// The keys that the API server publishes, with its name as an issuer.
+    /// The keys that the API server publishes, and its issuer name.
     pub(super) published: Published<String>,
     reviews: Remote,
     namespaces: Remote,
     reviewer: Arc<Reviewer>,
 }
 
-/// The token that Keyward shows to the API server.
+/// The token with which Keyward authenticates to the API server.
 enum Reviewer {
     Configured(Secret<String>),
-    /// That of Keyward's own pod.
+    /// The token of Keyward's own pod.
     Pod,
-    /// None: each caller's token reviews itself.
+    /// No reviewer token: each client's token authenticates its own review.
     Caller,
 }
 
@@ -52,7 +52,7 @@ impl Cluster {
     pub(super) fn of(app: &App, config: &Config) -> Result<Self, String> {
         let (public, url, authority) = (&config.public, config.public.url(), config.public.authority()?);
         let trust = Trust::new(app, &authority);
-        // Whoever may write the configuration must not get the pod's token by naming a server or an authority of their own.
+        // Write access to the configuration must not allow obtaining the pod's token by naming another server or CA.
         let is_own = !public.disable_local_ca_jwt
             && pod::is_own_api_server(&trust.check(&url)?.0)
             && pod::authority().is_ok_and(|own| pem(&own) == pem(&authority));
@@ -70,7 +70,8 @@ impl Cluster {
         })
     }
 
-    /// The user that the API server knows `token` as, for one of these audiences; with none, for its own.
+    /// Submits a TokenReview and returns the user that `token` authenticates. With no `audiences`, the API server's own
+    /// applies.
     pub(super) async fn review(&self, token: &str, audiences: &[String]) -> Result<Value, String> {
         let spec = json!({ "token": token, "audiences": audiences });
         let body = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec });
@@ -84,7 +85,7 @@ impl Cluster {
                 Reviewer::Caller => "without token_reviewer_jwt, the caller's token",
             };
             return Err(format!(
-                "the API server answers {} to the TokenReview: {whose} must be valid there and have the cluster role \
+                "the API server returned {} for the TokenReview: {whose} must be valid there and have the cluster role \
                  system:auth-delegator",
                 reply.status
             ));
@@ -109,7 +110,8 @@ impl Cluster {
     }
 }
 
-/// The keys come from the API server itself, wherever its `jwks_uri` points: the reviewer's token goes to no other address.
+/// Fetches the keys from the API server itself, ignoring `jwks_uri`, so that the reviewer token is never sent
+/// elsewhere.
 async fn discover(trust: Arc<Trust>, url: String, reviewer: Arc<Reviewer>) -> Result<Document<String>, String> {
     let authorization = reviewer.authorization()?;
     let get = async |path: &str| trust.remote(&format!("{url}{path}"))?.get("", authorization.as_ref()).await;

@@ -1,4 +1,5 @@
-//! `config`: which cluster a mount trusts. A write replaces all of it, so a new address never gets the old reviewer token.
+//! `config`: the cluster that a mount trusts. A write replaces the whole configuration, so the old reviewer token is
+//! never sent to a new host.
 
 use std::sync::OnceLock;
 
@@ -46,7 +47,7 @@ pub(super) struct Config {
     cluster: OnceLock<Cluster>,
 }
 
-/// The part that a read shows, under the names of the parameters.
+/// The settings that a read returns. Fields are named after the API parameters.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Public {
     kubernetes_host: String,
@@ -61,7 +62,7 @@ pub(super) struct Public {
 }
 
 impl Config {
-    /// Keys and connections, prepared at the first use that succeeds.
+    /// Returns the cluster client, initialised on the first successful use.
     pub(super) fn cluster(&self, context: &Context<'_>) -> Result<&Cluster, String> {
         if let Some(cluster) = self.cluster.get() {
             return Ok(cluster);
@@ -87,7 +88,8 @@ impl Config {
         Ok(Self { public, reviewer: credential(params, "token_reviewer_jwt")?, cluster: OnceLock::new() })
     }
 
-    /// The API server is asked only if its keys are needed: tools configure a mount before its cluster is up.
+    /// Validates the configuration. Contacts the API server only if its keys are needed, since tools configure a mount
+    /// before the cluster is up.
     async fn check(&self, context: &Context<'_>) -> Result<(), String> {
         let public = &self.public;
         if public.kubernetes_host.is_empty() {
@@ -106,7 +108,7 @@ impl Config {
 }
 
 impl Public {
-    /// The API server's URL, without a slash at its end.
+    /// The API server's URL, without a trailing slash.
     pub(super) fn url(&self) -> String {
         let host = self.kubernetes_host.trim().trim_end_matches('/');
         if host.contains("://") { host.to_owned() } else { format!("https://{host}") }
@@ -143,6 +145,6 @@ pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
 pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&FIELDS)?;
     let config = Config::given(&params)?;
-    let lacking = config.public.authority().err().map(|why| format!("nobody logs in until it is written anew: {why}"));
+    let lacking = config.public.authority().err().map(|why| format!("logins fail until the configuration is rewritten: {why}"));
     prepared(at, config, lacking.or(note))
 }

@@ -1,4 +1,4 @@
-//! `login`: the token of a service account becomes one of ours.
+//! `login`: exchanges a service account token for a Keyward token.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use keyward_core::pipeline::login::causes;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::asserted::Asserted;
 
-/// Audiences that a TokenReview asks about.
+/// Maximum number of audiences in a TokenReview.
 const AUDIENCES_MAX: usize = 32;
 
 /// The service account that a token names.
@@ -71,7 +71,7 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
     }))
 }
 
-/// What can be refused here is refused before the API server is asked.
+/// Authenticates a token for a role. All local checks run before the API server is contacted.
 async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str) -> Result<Account, String> {
     let (cluster, is_local) = (config.cluster(context)?, config.public.local_validation);
     let claims = claims(cluster, &config.public, &Jwt::parse(token)?).await?;
@@ -103,11 +103,12 @@ async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str)
             return Err(format!("the token names more than {AUDIENCES_MAX} audiences"));
         }
         let audiences: Vec<String> = audiences.into_iter().map(str::to_owned).collect();
-        // Anybody can send these claims, and parsed they can take a hundred times their size: they must not wait in memory.
+        // Free the claims before waiting: they are unauthenticated, and parsed they can take a hundred times their
+        // size.
         drop(claims);
         let user = cluster.review(token, &audiences).await?;
         if user["username"] != format!("system:serviceaccount:{namespace}:{name}") || user["uid"] != *uid {
-            return Err(format!("the API server knows the token as another user: {}", quoted(&user["username"])));
+            return Err(format!("the API server reports a different user for the token: {}", quoted(&user["username"])));
         }
     }
     if let Some(wanted) = wanted_labels {

@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use keyward_model::Secret;
 use url::Url;
 
-/// Where Kubernetes mounts a service account, unless `KEYWARD_SERVICE_ACCOUNT_DIR` names another folder.
+/// Directory where Kubernetes mounts the service account; `KEYWARD_SERVICE_ACCOUNT_DIR` overrides it.
 const FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// What a pod calls its API server.
+/// In-cluster DNS names of the API server.
 const NAMES: [&str; 3] = ["kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
 
-/// The pod's token. It is read for each use, since the kubelet replaces it.
+/// Reads the pod's token. Not cached, since the kubelet rotates it.
 ///
 /// # Errors
-/// The file, and why it cannot be read.
+/// The file cannot be read; the message has its path and the cause.
 pub fn token() -> Result<Secret<String>, String> {
     let text = Secret::new(read("token")?);
     Ok(Secret::new(text.expose().trim().to_owned()))

@@ -1,4 +1,4 @@
-//! `role/<name>`: which service accounts may log in, and what they get.
+//! `role/<name>`: which service accounts may log in, and the settings of their tokens.
 
 use keyward_wire::fields::{Field, Params};
 use saphyr_parser::{Event, Parser};
@@ -16,7 +16,7 @@ use keyward_core::error::Refusal;
 const NAMES: &str = "bound_service_account_names";
 const NAMESPACES: &str = "bound_service_account_namespaces";
 const SELECTOR: &str = "bound_service_account_namespace_selector";
-/// Bytes of a namespace selector.
+/// Maximum size of a namespace selector in bytes.
 const SELECTOR_BYTES_MAX: usize = 4096;
 
 /// A role, stored under the names of its parameters.
@@ -88,7 +88,8 @@ impl Entry for Role {
 }
 
 impl Role {
-    /// The labels that the selector, in JSON or YAML, asks of a namespace. `None` unless it is `matchLabels` with at least one.
+    /// Parses the JSON or YAML selector into the labels that a namespace must have. Returns `None` unless it is a
+    /// non-empty `matchLabels`.
     pub(super) fn labels(&self) -> Option<Vec<[String; 2]>> {
         // Each scalar with the depth of its mapping.
         let (mut depth, mut scalars) = (0, Vec::new());

@@ -15,7 +15,7 @@ fn role() -> Role {
 }
 
 #[test]
-fn only_what_is_given_changes() {
+fn update_changes_only_given_parameters() {
     let mut role = role();
     assert_eq!(
         update(&mut role, &json!({ "secret_id_num_uses": 5, "policies": "a,b", "token_ttl": "10m" }), true),
@@ -40,7 +40,7 @@ fn networks_are_null_until_some_are_set() {
 }
 
 #[test]
-fn what_no_role_can_be() {
+fn rejects_invalid_roles() {
     for (body, text) in [
         (json!({ "bind_secret_id": false }), "at least one constraint should be enabled on the role"),
         (json!({ "role_id": "" }), "invalid role_id supplied, or failed to generate a role_id"),

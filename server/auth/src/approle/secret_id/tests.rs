@@ -22,7 +22,7 @@ fn ask(role: &Role, body: &Value) -> Result<SecretId, String> {
 }
 
 #[test]
-fn what_is_not_asked_for_is_the_roles() {
+fn limits_default_to_the_roles() {
     let limited = role(|role| (role.secret_id_uses, role.secret_id_ttl_s) = (5, 600));
     let secret = ask(&limited, &json!({})).unwrap();
     assert_eq!((secret.uses, secret.ttl_s, secret.expires), (5, 600, Some(NOW.plus_seconds(600))));
@@ -35,7 +35,7 @@ fn what_is_not_asked_for_is_the_roles() {
 }
 
 #[test]
-fn no_more_than_the_role_allows() {
+fn rejects_values_beyond_role_limits() {
     let limited = role(|role| {
         (role.secret_id_uses, role.secret_id_ttl_s) = (5, 600);
         role.secret_id_bound_cidrs = Some(vec!["10.0.0.0/8".into()]);
@@ -64,7 +64,7 @@ fn no_more_than_the_role_allows() {
 }
 
 #[test]
-fn metadata_in_its_forms() {
+fn parses_json_and_key_value_metadata() {
     for text in [r#"{"a":"1","b":"x=y"}"#, "a=1, b=x=y"] {
         let secret = ask(&role(|_| {}), &json!({ "metadata": text })).unwrap();
         assert_eq!(json!(secret.metadata), json!({ "a": "1", "b": "x=y" }));
@@ -72,7 +72,7 @@ fn metadata_in_its_forms() {
 }
 
 #[test]
-fn uses_are_taken_one_by_one() {
+fn each_login_consumes_one_use() {
     let mut secret = ask(&role(|_| {}), &json!({ "num_uses": 2 })).unwrap();
     let later = NOW.plus_seconds(5);
     assert_eq!((secret.take_use(later), secret.uses, secret.updated), (Left::Less, 1, later));
@@ -82,14 +82,14 @@ fn uses_are_taken_one_by_one() {
 }
 
 #[test]
-fn it_ends_to_the_moment() {
+fn expires_exactly_at_ttl() {
     let secret = ask(&role(|_| {}), &json!({ "ttl": 10 })).unwrap();
     let end = NOW.plus_seconds(10);
     assert!(!secret.is_expired(Timestamp(end.0 - 1)) && secret.is_expired(end));
 }
 
 #[test]
-fn where_it_works() {
+fn enforces_cidr_restrictions() {
     let secret = ask(&role(|_| {}), &json!({ "cidr_list": "10.0.0.0/8" })).unwrap();
     assert_eq!(secret.admit("10.1.2.3".parse().unwrap()), Ok(()));
     assert!(secret.admit("11.1.2.3".parse().unwrap()).is_err());
@@ -99,7 +99,7 @@ fn where_it_works() {
 }
 
 #[test]
-fn its_row_reads_back() {
+fn round_trips_through_json() {
     let secret = ask(&role(|_| {}), &json!({ "ttl": 10, "metadata": "a=1" })).unwrap();
     let body = serde_json::to_string(&secret).unwrap();
     assert!(body.contains("\"digest\":\"keyring\""), "{body}");
