@@ -1,7 +1,7 @@
-//! The token store: `auth/token/…`. Issues tokens, looks them up, renews and revokes them.
+//! The token store, `auth/token/…`: creates, looks up, renews and revokes tokens.
 //!
-//! Texts, order of checks and what an unknown token gets are Vault's. Tokens go in and out as [`Secret`]s; what is kept,
-//! compared and recorded is keyed hashes and accessors.
+//! Messages, the order of checks and the handling of unknown tokens follow Vault. Tokens are passed as [`Secret`]s;
+//! only keyed hashes and accessors are stored, compared and audited.
 
 mod create;
 
@@ -36,9 +36,9 @@ use keyward_wire::json::Kind;
 use revoke::Reach;
 pub(crate) use revoke::tidy;
 
-/// The token that is meant.
+/// The parameter that names the target token.
 pub const TOKEN: Field = Field::text("token");
-/// The accessor of the token that is meant.
+/// The parameter that names the target token by its accessor.
 pub const ACCESSOR: Field = Field::text("accessor");
 
 /// The token store, which cannot be moved or disabled.
@@ -152,10 +152,10 @@ const TOLD: Told = Told::new(EventKind::TokenRead, "", "token");
 const ASKS: Endpoint = Endpoint { verbs: &[Operation::Update], told: TOLD, ..Endpoint::READ };
 const CHANGES: Endpoint = Endpoint { told: TOLD, ..Endpoint::WRITE };
 
-/// A token that is given is a string.
+/// Checks that the `token` parameter, if present, is a string.
 ///
 /// # Errors
-/// [`Refusal::Forbidden`]: it is something else.
+/// [`Refusal::Forbidden`] if it has another type.
 fn check(_: &Worker, _: &Request, params: &Params<'_>) -> Result<(), Refusal> {
     match params.get("token") {
         None | Some(Input::Query([_])) => Ok(()),
@@ -170,10 +170,10 @@ pub fn token_parameter(context: &Context<'_>) -> Result<Option<Secret<String>>, 
     Ok(given.filter(|token| !token.expose().is_empty()))
 }
 
-/// Refuses what no batch token can do.
+/// Rejects batch tokens, for operations that do not support them.
 ///
 /// # Errors
-/// `text` is one: `why`.
+/// `text` is a batch token; `why` is the message.
 fn refuse_batch(context: &Context<'_>, text: &str, why: &'static str) -> Result<(), Refusal> {
     let session = if batch::is_like(text) { context.worker.session(text)? } else { None };
     match session.map(|session| session.token.kind) {
@@ -182,10 +182,10 @@ fn refuse_batch(context: &Context<'_>, text: &str, why: &'static str) -> Result<
     }
 }
 
-/// The token behind the accessor in the parameters; `None` if there is none, or it has ended.
+/// Resolves the `accessor` parameter. Returns `None` if the token does not exist or has expired.
 ///
 /// # Errors
-/// No accessor is given, or a row cannot be read.
+/// The parameter is missing, or a row cannot be read.
 pub fn by_accessor(context: &Context<'_>) -> Result<Option<Arc<Session>>, Refusal> {
     let accessor = context.params.string("accessor")?.filter(|accessor| !accessor.is_empty());
     let accessor = accessor.ok_or(Refusal::MalformedList("missing accessor".into()))?;

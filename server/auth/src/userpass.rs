@@ -1,6 +1,6 @@
-//! Userpass: people log in with a name and a password.
+//! The userpass auth method: people log in with a username and a password.
 //!
-//! Reading order: [`user`] (what is kept of one), `users` (how they are managed), `login`.
+//! [`user`] defines the stored record, `users` manages users, and `login` issues the token.
 
 pub mod user;
 
@@ -15,7 +15,7 @@ use keyward_core::pipeline::login::{Holders, is_name};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
-/// The log-in method.
+/// The userpass auth method.
 pub static ENGINE: Engine = Engine {
     kind: "userpass",
     endpoints: &[ENDPOINTS],
@@ -81,7 +81,7 @@ const WRITES: Endpoint = Endpoint {
     ..Endpoint::WRITE
 };
 
-/// The name of a user in a path below the mount.
+/// Extracts the username from a mount-relative path.
 fn user_in(path: &str) -> Option<&str> {
     path.strip_prefix("users/")?.split('/').next().filter(|name| !name.is_empty())
 }

@@ -77,8 +77,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>) -> Result<Claim<'a>, Ref
 pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
     let name = token.meta.as_ref().and_then(|meta| meta.get("role_name")).map(String::as_str).unwrap_or_default();
     let role = rows::role(draft, mount.id, name)?;
-    let kept = |role: Role| role.token.with_policies_of(token);
-    role.map(kept).ok_or_else(|| {
+    let settings = |role: Role| role.token.with_policies_of(token);
+    role.map(settings).ok_or_else(|| {
         Refusal::Unnamed(
             format!("failed to renew entry: role {} does not exist during renewal", gotext::quote(name)).into(),
         )

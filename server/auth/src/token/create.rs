@@ -1,4 +1,4 @@
-//! A new token.
+//! Token creation.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -46,18 +46,18 @@ const FIELDS: [Field; 14] = [
 const WEAK_ID: &str = "Supplying a custom ID for the token uses the weaker SHA1 hashing instead of the more secure \
                        SHA2-256 HMAC for token obfuscation. SHA1 hashed tokens on the wire leads to less secure lookups.";
 
-/// Whose child the new token is.
+/// How the new token's parent is chosen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Line<'a> {
-    /// The caller's, unless it asks for none.
+    /// A child of the caller's token, unless `no_parent` is set.
     Child,
-    /// Nobody's.
+    /// No parent.
     Orphan,
-    /// As the role of this name says.
+    /// Determined by the named role.
     Role(&'a str),
 }
 
-/// What the caller asks for, in its types, nothing judged yet.
+/// The parsed request parameters, not yet validated.
 struct Call {
     chosen: Option<Secret<String>>,
     display_name: String,
@@ -75,7 +75,7 @@ struct Call {
     uses: i64,
 }
 
-/// Lives that were asked for, in nanoseconds; 0 for none.
+/// The requested lifetimes in nanoseconds; 0 if unset.
 #[derive(Clone, Copy)]
 struct Lives {
     explicit_max: i64,
@@ -83,9 +83,9 @@ struct Lives {
     ttl: i64,
 }
 
-/// Issues a token below the caller's, or one without a parent, as far as the role allows where one is named.
+/// Creates a child or orphan token, within the limits of the role if one is named.
 pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answer, Refusal> {
-    // Without a role nothing is narrower than the call.
+    // The default role adds no restrictions.
     let role = match line {
         Line::Role(name) => {
             roles::load(context, name)?.ok_or_else(|| Refusal::malformed(format!("unknown role {name}")))?
@@ -100,7 +100,7 @@ pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answ
     match (parent.kind, parent.uses) {
         (TokenKind::Batch, _) => return Err(Refusal::malformed("batch tokens cannot create more tokens")),
         (_, 0) => {}
-        (_, ..0) => return Err(no_parent), // its last use is this one
+        (_, ..0) => return Err(no_parent), // this request consumed its last use
         (_, 1..) => return Err(Refusal::malformed("restricted use token cannot generate child tokens")),
     }
     let kind = call.check(role.kind(&call.kind), sudo, line)?;
@@ -139,7 +139,7 @@ pub(super) async fn create(context: &Context<'_>, line: Line<'_>) -> Result<Answ
         uses,
         uses_made: uses,
         renewable: call.renewable && role.renewable,
-        // Orphans too: otherwise a token would shed its bounds by making one.
+        // Orphans inherit them too, or a token could escape its CIDR bounds by creating one.
         bound_cidrs: if role.bound_cidrs.is_empty() { parent.bound_cidrs.clone() } else { role.bound_cidrs },
         role: if let Line::Role(name) = line { Some(name.to_owned()) } else { None },
         entity: parent.entity.filter(|_| !orphan),
@@ -205,7 +205,7 @@ impl Call {
         })
     }
 
-    /// Stores a service token: under the text that the caller chose, or a fresh one.
+    /// Stores a service token under the caller's custom ID, or a random one.
     fn store(&self, draft: &mut Draft<'_>, token: &Token, parent: &[u8]) -> Result<Secret<String>, Refusal> {
         let text = match &self.chosen {
             Some(chosen) => {
@@ -233,7 +233,7 @@ impl Call {
         Ok(policies)
     }
 
-    /// What can be refused without looking at policies or times. Gives the kind, of which `name` is the one that is wanted.
+    /// Runs the checks that involve neither policies nor lifetimes. Returns the token type that `name` selects.
     fn check(&self, name: &str, sudo: bool, line: Line<'_>) -> Result<TokenKind, Refusal> {
         let kind = match name {
             "" | "service" => TokenKind::Service,
@@ -255,7 +255,7 @@ impl Call {
         Ok(kind)
     }
 
-    /// That nothing is asked for that batch tokens do not have.
+    /// Rejects options that batch tokens do not support.
     fn check_batch(&self) -> Result<(), Refusal> {
         let is_set = |name: &str, text: &str| {
             let nanos = duration::parse(text);
@@ -284,13 +284,13 @@ impl Call {
     }
 }
 
-/// A life that was asked for, in nanoseconds.
+/// Parses a requested lifetime into nanoseconds.
 fn nanos(field: &str, text: &str) -> Result<i64, Refusal> {
     let nanos = duration::parse(text).map_err(Refusal::Malformed)?;
     if nanos < 0 { Err(Refusal::malformed(format!("{field} must be positive"))) } else { Ok(nanos) }
 }
 
-/// `policies`: a list of names, or one name; commas are part of it.
+/// Parses `policies`: a list of names or a single name, which is not split at commas.
 fn names(params: &Params<'_>) -> Result<Vec<String>, Refusal> {
     let items: Vec<Raw<'_>> = match params.get("policies") {
         None => return Ok(Vec::new()),

@@ -1,4 +1,4 @@
-//! Tokens that come from a Vault: they go on with their ends, uses, periods and family.
+//! Imports tokens from Vault, preserving their expiry, uses, period and parent.
 
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::sanitize_policies;
@@ -33,7 +33,7 @@ pub(super) const TOKEN: Importer = Importer {
     tell: None,
 };
 
-/// A token that was neither revoked nor used up. Its time may be over: the source may have renewed it.
+/// A token that is neither revoked nor used up. It may have expired here, since the source may have renewed it.
 struct Found {
     key: [u8; 32],
     token: Token,
@@ -79,18 +79,18 @@ fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
         ..Token::new(TokenKind::Service, &given.path, policies, given.created, entropy)
     };
     if token.is_root() && !at.by_root {
-        return Err(Refusal::malformed("only a root token brings root tokens"));
+        return Err(Refusal::malformed("importing root tokens requires a root token"));
     }
     Ok(Prepared { merges: true, ..Prepared::new(move |draft| put(draft, at, &given, token.clone())) })
 }
 
-/// Of a token that is in use on both sides, the later renewal and the fewer uses count.
+/// Stores an imported token. If it is in use on both servers, the later renewal and the lower number of uses win.
 fn put(draft: &mut Draft<'_>, at: At<'_>, given: &content::Token, mut token: Token) -> Result<(), Refusal> {
     let key = token::key_of(draft.keyring(), given.id.expose());
     let here = find(draft, at.name)?;
     let is_own = here.as_ref().map(|here| here.key == key && here.token.imported == token.imported);
     if !is_own.unwrap_or(!draft.exists(Table::Tokens, &key)?) {
-        return Err(taken("another token here has its text or its accessor"));
+        return Err(taken("another token has the same ID or accessor"));
     }
     let group = match (&given.login, &given.parent, &here) {
         (Some((mount, alias)), _, _) => {
@@ -99,7 +99,7 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, given: &content::Token, mut token: Tok
             token.login = Some(Origin { mount, alias: alias.clone() });
             mount.0.to_vec()
         }
-        // A token never gets another parent, so no family becomes a circle.
+        // A token's parent never changes, so the token tree cannot form a cycle.
         (None, Some(_), Some(here)) if here.token.login.is_none() => here.group.clone(),
         (None, Some(parent), None) => find(draft, parent)?.ok_or(waits("its parent is not here"))?.key.to_vec(),
         (None, _, _) => Vec::new(),

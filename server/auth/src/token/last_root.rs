@@ -1,4 +1,4 @@
-//! The last token with root's rights: a caller who wants to be asked first is told what ends with it.
+//! Opt-in protection against revoking the last root token.
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
@@ -9,15 +9,16 @@ use keyward_state::error::storage;
 
 use crate::token::revoke::Reach;
 
-/// A header of ours: with `true` the last root token is not revoked. Tools that know Vault do not send it, and revoke as ever.
+/// Keyward-specific header: if `true`, revoking the last root token fails. Vault clients do not send it and are
+/// unaffected.
 pub const SPARE: &str = "x-keyward-spare-last-root";
-/// Rows that are read at a time.
+/// Number of rows read per page.
 const PAGE_ROWS: usize = 1024;
 
-/// Refuses to end the last living token with the policy `root`, if the caller asked for that.
+/// Rejects revocation of the last valid token with the `root` policy, if the caller sent the header.
 ///
 /// # Errors
-/// It is the last one; a row cannot be read.
+/// It is the last root token, or a row cannot be read.
 pub(super) async fn spare(context: &Context<'_>, key: &[u8; 32], reach: Reach) -> Result<(), Refusal> {
     let worker = context.worker;
     let is_asked = context.request.headers.get(SPARE).is_some_and(|value| value == "true");
@@ -48,7 +49,7 @@ pub(super) async fn spare(context: &Context<'_>, key: &[u8; 32], reach: Reach) -
     Err(Refusal::malformed(format!("this is the last token with the policy root{with_it}")))
 }
 
-/// Whether the token `other` lives, and goes on when `ends` does.
+/// Returns whether the token `other` is valid and survives the revocation of `revoked`.
 fn stays(context: &Context<'_>, other: &[u8], ends: &[u8; 32], reach: Reach) -> Result<bool, Refusal> {
     let session = |key: &[u8]| match <[u8; 32]>::try_from(key) {
         Ok(key) => context.worker.session_by_key(&key),

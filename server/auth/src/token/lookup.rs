@@ -1,4 +1,4 @@
-//! What is known of a token.
+//! Token lookup.
 
 use std::sync::Arc;
 
@@ -16,29 +16,29 @@ use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::Token;
 
-/// Rows that a listing of accessors reads at a time.
+/// Number of rows read per page when listing accessors.
 const PAGE_ROWS: usize = 1024;
 
-/// The token in the parameters, or the caller's own where none is given.
+/// Looks up the token in the parameters, or the caller's own if none is given.
 pub(super) fn lookup(context: &Context<'_>) -> Result<Answer, Refusal> {
     let Some(given) = token_parameter(context)? else { return own(context) };
     let key = token::key_of(&*context.keys()?, given.expose());
     let own = context.session()?;
-    // One's own token is found also on its last use, when nobody else finds it any more.
+    // A token can look itself up on its last use, when other requests no longer find it.
     let session = if own.key == key { Some(own.clone()) } else { context.worker.session(given.expose())? };
     let session = session.ok_or(Refusal::Forbidden("bad token".into()))?;
     answer(context, &session.token, given.expose(), &[TOKEN])
 }
 
-/// The caller's own token, whatever is given.
+/// Looks up the caller's own token, ignoring any `token` parameter.
 pub(super) fn lookup_self(context: &Context<'_>) -> Result<Answer, Refusal> {
     own(context)
 }
 
-/// The token behind an accessor; the token itself is not told.
+/// Looks up a token by accessor. The response omits the token ID.
 pub(super) fn lookup_accessor(context: &Context<'_>) -> Result<Answer, Refusal> {
     let own = context.session()?;
-    // As above: one's own token is found also on its last use.
+    // As in `lookup`, a token can look itself up on its last use.
     let given = context.params.string("accessor")?.filter(|given| !given.is_empty()); // a batch token has none
     let is_own = given.is_some_and(|given| given == own.token.accessor);
     let found = if is_own { Some(Arc::clone(own)) } else { by_accessor(context)? };
@@ -89,7 +89,7 @@ fn answer(context: &Context<'_>, token: &Token, shown: &str, fields: &[Field]) -
     Ok(context.with_parameter_warnings(Answer::data(&data), fields))
 }
 
-/// The members of a look-up.
+/// Builds the data of a lookup response.
 fn describe(token: &Token, shown: &str, now: Timestamp) -> Value {
     let data = json!({
         "accessor": token.accessor,
@@ -143,7 +143,7 @@ mod tests {
     use keyward_core::identity::token::TokenKind;
 
     #[test]
-    fn members_that_come_and_go() {
+    fn optional_fields_appear_only_when_set() {
         let born = Timestamp(1_700_000_000_123_456_789);
         let policies = vec!["root".into()];
         let mut token = Token::new(TokenKind::Service, "auth/token/root", policies, born, &SeededEntropy::new(1));

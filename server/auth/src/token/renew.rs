@@ -1,4 +1,4 @@
-//! More time for a token.
+//! Token renewal.
 
 use keyward_model::Id;
 use keyward_model::event::EventKind;
@@ -20,13 +20,13 @@ use keyward_core::identity::token::Token;
 const BATCH: &str = "batch tokens cannot be renewed";
 const INCREMENT: Field = Field::duration("increment");
 
-/// What a caller learns if there is no such token, or it cannot be renewed.
+/// The errors for a token that does not exist or is not renewable.
 struct Texts {
     unknown: Refusal,
     fixed: Refusal,
 }
 
-/// The token in the parameters.
+/// Renews the token in the parameters.
 pub(super) async fn renew(context: &Context<'_>) -> Result<Answer, Refusal> {
     let given = token_parameter(context)?.ok_or(Refusal::malformed("missing token ID"))?;
     refuse_batch(context, given.expose(), BATCH)?;
@@ -37,7 +37,7 @@ pub(super) async fn renew(context: &Context<'_>) -> Result<Answer, Refusal> {
     extend(context, &key, given.expose(), &[TOKEN, INCREMENT], &Texts::by_token()).await
 }
 
-/// The caller's own token, whatever is given.
+/// Renews the caller's own token, ignoring any `token` parameter.
 pub(super) async fn renew_self(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&[TOKEN, INCREMENT])?;
     let own = context.request.token().unwrap_or_default();
@@ -45,7 +45,7 @@ pub(super) async fn renew_self(context: &Context<'_>) -> Result<Answer, Refusal>
     extend(context, &context.session()?.key, own, &[TOKEN, INCREMENT], &Texts::by_token()).await
 }
 
-/// The token behind an accessor; the token itself is not told.
+/// Renews a token by accessor. The response omits the token ID.
 pub(super) async fn renew_accessor(context: &Context<'_>) -> Result<Answer, Refusal> {
     let texts = Texts {
         unknown: Refusal::MalformedList("invalid accessor".into()),
@@ -76,7 +76,7 @@ async fn extend(
             let now = draft.now();
             let Some((mut token, parent)) = token::get(draft, key)? else { return Err(texts.unknown.clone()) };
             if token.uses < 0 || token.is_expired(now) {
-                return Err(texts.unknown.clone()); // on its last use it is as good as gone
+                return Err(texts.unknown.clone()); // a token on its last use counts as revoked
             }
             if !token.renewable {
                 return Err(texts.fixed.clone());
@@ -85,7 +85,7 @@ async fn extend(
                 Some((settings, method)) => (settings.bounds(&method), settings.ttl_s),
                 None => (bounds(&token, mount.default_lease(), mount.max_lease()), token.ttl_s),
             };
-            // What was set for the token when it was made holds for its life.
+            // The explicit max TTL set at creation applies for the token's whole life.
             let bounds = Bounds { explicit_max: token.explicit_max_ttl_s.saturating_mul(SECOND), ..bounds };
             let wanted = if increment > 0 { increment } else { usual.saturating_mul(SECOND) };
             let born = token.issued.unwrap_or(token.created);
@@ -106,7 +106,7 @@ async fn extend(
     Ok(context.with_parameter_warnings(answer, fields))
 }
 
-/// The stricter of the token's own bounds and those that its role has by now, if it was made through one.
+/// Returns the stricter of the token's own bounds and the current bounds of its role, if it has one.
 fn by_role(draft: &mut Draft<'_>, mount: Id, token: &Token, own: Bounds) -> Result<Bounds, Refusal> {
     let Some(name) = &token.role else { return Ok(own) };
     let role = roles::get(draft, mount, name)?.ok_or_else(|| {

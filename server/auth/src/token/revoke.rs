@@ -1,4 +1,4 @@
-//! The end of a token.
+//! Token revocation.
 
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
@@ -12,16 +12,16 @@ use keyward_core::identity::token::reaper;
 
 const BATCH: &str = "batch tokens cannot be revoked";
 
-/// How far a revocation reaches.
+/// The scope of a revocation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Reach {
-    /// The token and all that descends from it.
+    /// The token and all its descendants.
     Family,
-    /// The token alone: its children become orphans.
+    /// Only the token; its children become orphans.
     Alone,
 }
 
-/// The token in the parameters.
+/// Revokes the token in the parameters.
 pub(super) async fn revoke(context: &Context<'_>, reach: Reach) -> Result<Answer, Refusal> {
     let given = token_parameter(context)?.ok_or(Refusal::malformed("missing token ID"))?;
     if reach == Reach::Alone && !context.permit.sudo() {
@@ -35,13 +35,13 @@ pub(super) async fn revoke(context: &Context<'_>, reach: Reach) -> Result<Answer
     }
 }
 
-/// The caller's own token, whatever is given.
+/// Revokes the caller's own token, ignoring any `token` parameter.
 pub(super) async fn revoke_self(context: &Context<'_>) -> Result<Answer, Refusal> {
     refuse_batch(context, context.request.token().unwrap_or_default(), BATCH)?;
     end(context, &context.session()?.key).await
 }
 
-/// The token behind an accessor.
+/// Revokes a token by accessor.
 pub(super) async fn revoke_accessor(context: &Context<'_>) -> Result<Answer, Refusal> {
     let Some(session) = by_accessor(context)? else {
         let answer = Answer::warned(vec!["No token found with this accessor".into()]);
@@ -50,7 +50,7 @@ pub(super) async fn revoke_accessor(context: &Context<'_>) -> Result<Answer, Ref
     end(context, &session.key).await
 }
 
-/// Removes what has expired, now. The answer is that of Vault, which only begins with it.
+/// Removes expired tokens before responding. The response is Vault's, although Vault only starts the cleanup.
 pub(crate) async fn tidy(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.note(|facts| facts.set(EventKind::SysConfig, "administer", "token"));
     while reaper::reap(context.worker, reaper::REAP_ROWS_MAX).await? > 0 {}
@@ -68,7 +68,7 @@ async fn end(context: &Context<'_>, key: &[u8; 32]) -> Result<Answer, Refusal> {
     context.write_answer(|draft| token::revoke_tree(draft, key), |()| Ok(Answer::no_content())).await
 }
 
-/// Makes orphans of the children, in as many commands as it takes, and removes the token in the last of them.
+/// Orphans the children, in as many commands as needed, and revokes the token in the last one.
 async fn end_alone(context: &Context<'_>, key: &[u8; 32]) -> Result<Answer, Refusal> {
     context.note(|facts| facts.set(EventKind::TokenRevoked, "revoke", "token"));
     if context.worker.session_by_key(key)?.is_none() {
@@ -78,7 +78,7 @@ async fn end_alone(context: &Context<'_>, key: &[u8; 32]) -> Result<Answer, Refu
     while !context.write_piece(|draft| token::adopt(draft, key)).await? {}
     let end = |draft: &mut Draft<'_>| {
         if !token::adopt(draft, key)? {
-            return Err(Refusal::Unavailable("the token got many children meanwhile; try again".into()));
+            return Err(Refusal::Unavailable("many child tokens were created during the revocation; try again".into()));
         }
         token::revoke_tree(draft, key)
     };

@@ -1,4 +1,4 @@
-//! Token roles: what `auth/token/create/<role>` may give, whatever the caller holds.
+//! Token roles: what `auth/token/create/<role>` may grant, regardless of the caller's own policies.
 
 mod role;
 
@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::CHANGES;
 
-/// The family.
+/// The token role endpoints.
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "token.roles.list",
@@ -55,11 +55,12 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
 
 const READS: Told = Told { object: Some("token role"), ..Told::new(EventKind::SysRead, "read", "token") };
 const SETS: Told = Told { object: Some("token role"), ..Told::new(EventKind::SysConfig, "administer", "token") };
-/// The first format whose members know what a role sets for its tokens: others would forget it when they change one.
+/// The first data format that supports the token fields set by roles. Older nodes would drop them when updating a
+/// token.
 const FORMAT: u32 = 2;
 const NAME: Field = Field::captured("role_name");
 
-/// The roles of a Vault, by the parameters of a write.
+/// Imports token roles from Vault, as the parameters of a write.
 pub(super) const IMPORTER: Importer = Importer {
     below: "roles/",
     object: "imported token roles",
@@ -87,12 +88,12 @@ fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     Ok(Prepared { state, note, ..Prepared::new(put) })
 }
 
-/// The rows of roles: entries of the token store's own mount.
+/// Returns the index of roles, which are entries of the token store's own mount.
 fn rows(mount: Id) -> Tree {
     Tree { mount, leaves: Table::Entries }
 }
 
-/// The role of this name, as the state has it.
+/// Reads a role from the applied state.
 ///
 /// # Errors
 /// Its row cannot be read.
@@ -102,7 +103,7 @@ pub(super) fn load(context: &Context<'_>, name: &str) -> Result<Option<Role>, Re
     row.map(|opened| Role::decode(opened.body.expose())).transpose()
 }
 
-/// The same as all commands before this one leave it.
+/// Reads a role, including the effects of all earlier commands.
 ///
 /// # Errors
 /// Its row cannot be read.

@@ -1,4 +1,4 @@
-//! Users that come from a Vault, with the bcrypt hashes of their passwords.
+//! Imports users from Vault, with their bcrypt password hashes.
 
 use keyward_crypto::PasswordHash;
 use keyward_model::Table;
@@ -13,7 +13,7 @@ use keyward_core::pipeline::import::Prepared;
 use keyward_core::pipeline::import::state_of;
 use keyward_core::error::Refusal;
 
-/// A user, by name. The first log-in hashes the password anew, which is no change.
+/// Imports a user by name. The rehash at the first login does not count as a local change.
 pub(super) const USER: Importer = Importer {
     below: "users/",
     object: "imported users",

@@ -1,4 +1,4 @@
-//! `login/<name>`: a name and a password become a token.
+//! `login/<name>`: exchanges a username and a password for a token.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -17,17 +17,17 @@ use keyward_wire::fields::Field;
 use super::user::{self, PASSWORD_BYTES_MAX};
 
 const FIELDS: [Field; 2] = [Field::captured("username"), Field::text("password")];
-/// Said whatever is wrong: nobody learns which names there are.
+/// The error for any invalid credentials, so that usernames cannot be enumerated.
 const WRONG: Refusal = Refusal::LoginFailed("invalid username or password");
 
-/// The hash that stands in for that of a user who does not exist, so that the work is the same.
+/// Verified in place of an unknown user's hash, so that the work is the same.
 static NOBODY: LazyLock<PasswordHash> =
     LazyLock::new(|| PasswordHash::of(&SecretBytes::new(vec![0]), &SeededEntropy::new(0)));
 
-/// A password that is the user's.
+/// A verified password.
 struct Proven {
     by: PasswordHash,
-    /// The same password as it is hashed today, where that is another way.
+    /// A new hash of the password, if the stored one uses an outdated scheme.
     anew: Option<PasswordHash>,
 }
 
@@ -37,17 +37,17 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     }
     context.params.check(&FIELDS)?;
     let password = user::given(context.params)?.ok_or(Refusal::malformed("missing password"))?;
-    // Nobody has one that is too long, and nobody has the empty one.
+    // Replace an overlong password with the empty one: no user can have either.
     let is_short = password.expose().len() <= PASSWORD_BYTES_MAX;
     let password = if is_short { password } else { SecretBytes::new(Vec::new()) };
     let (mount, name) = (context.mount()?, name.to_ascii_lowercase());
     lockout::check(context, &name)?;
     let turn = context.worker.app.state::<Logins>().turns.take(context.request.source).await?;
-    // From now on, since the turn may have been long in coming: hashes that were made elsewhere take another time to prove than
-    // ours, which would tell that there is such a user.
+    // Start the minimum delay only now, since the wait for the hash permit may have been long. Imported hashes take a
+    // different time to verify, which would reveal that the user exists.
     let earliest = tokio::time::sleep(REFUSED_MIN);
     let proven = lockout::guard(context, &name, prove(context, &turn, &name, password)).await;
-    drop(turn); // only when a wrong password is counted, or the next one would be one too many
+    drop(turn); // only after a failure is counted, or the next attempt could exceed the limit
     if proven.is_err() {
         earliest.await;
     }
@@ -55,8 +55,8 @@ pub(super) async fn login<'a>(context: &'a Context<'a>, name: &str) -> Result<Cl
     Ok(Claim::new(move |draft| {
         let mut user = user::get(draft, mount.id, &name)?.ok_or(WRONG)?;
         if user.password() != proven.by {
-            // By its owner, or hashed anew by another log-in.
-            return Err(Refusal::Unavailable("the password was changed in this moment; try again".into()));
+            // Changed by the user, or rehashed by a concurrent login.
+            return Err(Refusal::Unavailable("the password changed during the login; try again".into()));
         }
         if !user.token.permit(context.request.source) {
             return Err(Refusal::Forbidden("permission denied".into()));
@@ -73,7 +73,7 @@ async fn prove(context: &Context<'_>, turn: &Turn, name: &str, password: SecretB
     let app = Arc::clone(&context.worker.app);
     let user = user::find(context.worker, context.mount()?.id, name)?;
     let proven = turns::run(turn, move || {
-        let nobody = &*NOBODY; // made with the first log-in of all, or the first unknown name would take longer
+        let nobody = &*NOBODY; // initialised on any first login, or the first unknown name would take longer
         let by = user.map(|user| user.password());
         let is_right = by.as_ref().unwrap_or(nobody).proves(&password);
         let by = by.filter(|_| is_right)?;
@@ -83,7 +83,7 @@ async fn prove(context: &Context<'_>, turn: &Turn, name: &str, password: SecretB
     proven.await?.ok_or(WRONG)
 }
 
-/// What a token of the user may be by now.
+/// Returns the user's current token settings for a renewal.
 pub(super) fn renew(draft: &mut Draft<'_>, mount: &Mount, token: &Token, _: &Context<'_>) -> Result<Settings, Refusal> {
     let name = token.login.as_ref().map(|login| login.alias.as_str()).unwrap_or_default();
     let user = user::get(draft, mount.id, name)?;

@@ -1,4 +1,4 @@
-//! What is kept of a user: an entry of the mount, under the name in lower case.
+//! The stored user: an entry of the mount, keyed by the lower-case name.
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -13,49 +13,49 @@ use keyward_wire::fields::Params;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// Octets of a password. Longer ones would only cost time.
+/// Maximum password length in bytes. Longer ones would only cost hashing time.
 pub(super) const PASSWORD_BYTES_MAX: usize = 4096;
 
 /// A user.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct User {
-    /// As [`PasswordHash::text`] has it.
+    /// The password hash, in the form of [`PasswordHash::text`].
     password: String,
-    /// What the tokens of log-ins may be.
+    /// Settings of the user's tokens.
     pub(super) token: Settings,
-    /// While the password is the one that came from a Vault: SHA-256 of its hash there.
+    /// SHA-256 of the password hash imported from Vault; cleared when the password changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     imported: Option<String>,
 }
 
 impl User {
-    /// One who may do nothing yet.
+    /// Creates a user with default token settings.
     pub(super) fn new(password: &PasswordHash) -> Self {
         Self { password: password.text().to_owned(), token: Settings::default(), imported: None }
     }
 
-    /// The same with the password that it had in a Vault.
+    /// Like [`Self::new`], with a password hash imported from Vault.
     pub(super) fn imported(password: &PasswordHash) -> Self {
         Self { imported: Some(hex::encode(Sha256::digest(password.text()))), ..Self::new(password) }
     }
 
-    /// Changes with the password, and not when that is hashed anew.
+    /// Returns a value that changes with the password, but not when an imported hash is rehashed.
     pub(super) fn password_mark(&self) -> &str {
         self.imported.as_deref().unwrap_or(&self.password)
     }
 
-    /// What proves the user.
+    /// Returns the password hash.
     pub(super) fn password(&self) -> PasswordHash {
         PasswordHash::from_text(self.password.clone())
     }
 
-    /// Gives another password.
+    /// Sets a new password.
     pub(super) fn set_password(&mut self, password: &PasswordHash) {
         self.rehash(password);
         self.imported = None;
     }
 
-    /// Gives another hash of the same password.
+    /// Replaces the hash of an unchanged password.
     pub(super) fn rehash(&mut self, password: &PasswordHash) {
         password.text().clone_into(&mut self.password);
     }
@@ -66,17 +66,17 @@ pub(super) fn names(mount: Id) -> Tree {
     Tree { mount, leaves: Table::Entries }
 }
 
-/// A user as this thread can read it.
+/// Reads a user with this thread's reader.
 ///
 /// # Errors
-/// Sealed, or the row cannot be read.
+/// The barrier is sealed, or the row cannot be read.
 pub fn find(worker: &Worker, mount: Id, name: &str) -> Result<Option<User>, Refusal> {
     let key = names(mount).key(&*worker.app.barrier.keyring()?, name);
     let opened = worker.app.barrier.read(worker.reader(), Table::Entries, &key)?;
     opened.map(|opened| decode(opened.body.expose())).transpose()
 }
 
-/// A user as all commands before this one leave it.
+/// Reads a user, including the effects of all earlier commands.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -85,29 +85,29 @@ pub(super) fn get(draft: &mut Draft<'_>, mount: Id, name: &str) -> Result<Option
     draft.get(Table::Entries, &key)?.map(|opened| decode(opened.body.expose())).transpose()
 }
 
-/// Puts a user in place.
+/// Creates or replaces a user.
 ///
 /// # Errors
-/// The row before cannot be read.
+/// The previous row cannot be read.
 pub(super) fn put(draft: &mut Draft<'_>, mount: Id, name: &str, user: &User) -> Result<(), Refusal> {
     let key = names(mount).key(draft.keyring(), name);
     let body = serde_json::to_vec(user).map_err(|error| Refusal::internal(format!("user: {error}")))?;
     Ok(draft.put(Table::Entries, &key, Columns::default(), &body)?)
 }
 
-/// The password in a parameter; `None` if it is absent or empty.
+/// Returns the `password` parameter, or `None` if it is absent or empty.
 ///
 /// # Errors
-/// It is no text.
+/// It is not a string.
 pub(super) fn given(params: &Params<'_>) -> Result<Option<SecretBytes>, Refusal> {
     let given = params.string("password")?.filter(|text| !text.is_empty());
     Ok(given.map(|text| SecretBytes::new(text.into_owned().into_bytes())))
 }
 
-/// The hash of the new password that is given, or the hash itself where that is; `None` for neither.
+/// Hashes the `password` parameter, or parses `password_hash`. Returns `None` if neither is given.
 ///
 /// # Errors
-/// Both are given, or what is given cannot be one.
+/// Both are given, or the value is invalid.
 pub(super) async fn hash_given(context: &Context<'_>) -> Result<Option<PasswordHash>, Refusal> {
     let hash = context.params.string("password_hash")?.filter(|text| !text.is_empty());
     match (given(context.params)?, hash) {

@@ -1,4 +1,5 @@
-//! `users/…`: users are written, read, listed and deleted. A policy may permit the password alone, for the users themselves.
+//! `users/…`: writes, reads, lists and deletes users. The password has its own path, so a policy can let users change
+//! only that.
 
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::Session;
@@ -16,7 +17,7 @@ use super::user::{self, User};
 
 const NAME: Field = Field::captured("username");
 const PASSWORD: [Field; 2] = [Field::text("password"), Field::text("password_hash")];
-/// Names of settings from before all methods shared them.
+/// Legacy aliases of the token settings that all auth methods now share.
 const OLD: [Field; 4] =
     [Field::texts("policies"), Field::duration("ttl"), Field::duration("max_ttl"), Field::texts("bound_cidrs")];
 const OLD_NAMES: &[&str] = &["policies", "ttl", "max_ttl", "bound_cidrs"];
@@ -38,7 +39,7 @@ pub(super) fn names(worker: &Worker, mount: &Mount) -> Result<Vec<String>, Refus
     Ok(user::names(mount.id).list(&*worker.app.barrier.keyring()?, worker.reader(), "")?)
 }
 
-/// The user of this name, for who asks what they may do.
+/// Looks up a user for queries about what the user may do.
 pub(super) fn holder(worker: &Worker, mount: &Mount, name: &str) -> Result<Option<Holder>, Refusal> {
     let alias = name.to_ascii_lowercase();
     Ok(user::find(worker, mount.id, &alias)?.map(|user| Holder {
@@ -65,7 +66,7 @@ pub(super) fn read(context: &Context<'_>, name: &str) -> Result<Answer, Refusal>
     Ok(context.with_parameter_warnings(Answer::data(&Value::Object(user.token.shown())), &fields))
 }
 
-/// A new user needs a password; one that is there keeps what is not given.
+/// Creates or updates a user. A new user needs a password; absent fields are left unchanged.
 pub(super) async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let (fields, mount, name) = (fields(), context.mount()?.id, one_name(context, name)?);
     context.params.check(&fields)?;
@@ -101,7 +102,7 @@ pub(super) async fn write_password(context: &Context<'_>, name: &str) -> Result<
     .await
 }
 
-/// Nothing else changes, whatever else is given.
+/// Updates only the policies and ignores other parameters.
 pub(super) async fn write_policies(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     context.params.check(&[Field::texts("token_policies"), Field::texts("policies")])?;
     change(context, name, |user| user.token.update_policies(context.params)).await
@@ -125,7 +126,7 @@ async fn change(
         .await
 }
 
-/// Deletes a user; none is no error. Tokens of earlier log-ins stay, and cannot be renewed.
+/// Deletes a user; a missing one is not an error. Existing tokens remain valid but cannot be renewed.
 pub(super) async fn delete(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let (names, name) = (user::names(context.mount()?.id), one_name(context, name)?);
     context

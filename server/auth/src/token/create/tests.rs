@@ -33,7 +33,7 @@ fn policies_are_a_list_or_one_name() {
 }
 
 #[test]
-fn meta_is_absent_or_there() {
+fn parses_meta_in_all_forms() {
     for (body, meta) in [
         ("{}", None),
         (r#"{"meta":null}"#, None),
@@ -48,7 +48,7 @@ fn meta_is_absent_or_there() {
 }
 
 #[test]
-fn lives_that_are_asked_for() {
+fn parses_requested_lifetimes() {
     const SUDO: &str = "root or sudo privileges required to create periodic token";
     type Case = (&'static str, bool, Result<[i64; 3], &'static str>);
     let table: &[Case] = &[
@@ -75,7 +75,7 @@ fn lives_that_are_asked_for() {
 }
 
 #[test]
-fn what_is_refused_at_once() {
+fn rejects_invalid_options() {
     let check = |body, sudo| {
         let call = read(body).unwrap();
         call.check(&call.kind, sudo, Line::Child)
@@ -97,13 +97,13 @@ fn what_is_refused_at_once() {
 }
 
 #[test]
-fn how_a_life_begins() {
+fn computes_initial_ttl_and_expiry() {
     const HOUR: i64 = 3600 * SECOND;
     let now = Timestamp(1_700_000_000 * SECOND);
     let entropy = SeededEntropy::new(1);
     #[rustfmt::skip]
     let table = [
-        // policy, wanted, explicit max, period → seconds, ends after, renewable
+        // policy, requested TTL, explicit max, period → TTL in seconds, expires after, renewable
         ("a",    0,          0,        0,    2_764_800, Some(768 * HOUR), true),
         ("a",    SECOND / 4, 0,        0,            0, Some(SECOND / 4), true),
         ("root", 0,          0,        0,            0, None,             false),

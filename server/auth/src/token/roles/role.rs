@@ -1,4 +1,4 @@
-//! What a token role says: its parameters, and what follows for the tokens that are made through it.
+//! A token role: its parameters and the constraints on the tokens created through it.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use keyward_core::error::Refusal;
 use keyward_core::identity::token::ttl::SECOND;
 
-/// All that the path of a role declares.
+/// All parameters of the role endpoint.
 pub(in crate::token) const FIELDS: [Field; 22] = [
     Field::texts("allowed_entity_aliases"),
     Field::texts("allowed_policies"),
@@ -29,7 +29,7 @@ pub(in crate::token) const FIELDS: [Field; 22] = [
     Field::captured("role_name"),
     Field::texts("token_bound_cidrs"),
     Field::duration("token_explicit_max_ttl"),
-    // Those of log-in methods, which clients send along. They count for nothing.
+    // Includes the token parameters of auth methods, which clients also send. Those that token roles lack are ignored.
     Field::duration("token_max_ttl"),
     Field::bool("token_no_default_policy"),
     Field::int("token_num_uses"),
@@ -40,7 +40,7 @@ pub(in crate::token) const FIELDS: [Field; 22] = [
     Field::text("token_type"),
 ];
 
-/// A token role, as its row has it.
+/// A stored token role.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::token) struct Role {
@@ -59,14 +59,14 @@ pub(in crate::token) struct Role {
     pub(in crate::token) explicit_max_ttl_s: i64,
     pub(in crate::token) bound_cidrs: Vec<String>,
     pub(in crate::token) no_default_policy: bool,
-    /// 0 for any number.
+    /// 0 for unlimited.
     pub(in crate::token) uses: i64,
     pub(super) kind: Kind,
-    /// What was last given under its old name (`period`, `bound_cidrs` …): reads show it there, too.
+    /// Settings last given under their legacy name (`period`, `bound_cidrs` …). Reads return them under that name too.
     pub(super) by_old_name: Vec<Cow<'static, str>>,
 }
 
-/// Which kind of token a role gives.
+/// The type of token that a role issues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Kind {
@@ -74,9 +74,9 @@ pub(super) enum Kind {
     Service,
     /// Always batch tokens.
     Batch,
-    /// What is asked for, else service tokens.
+    /// The requested type, by default service tokens.
     DefaultService,
-    /// What is asked for, else batch tokens.
+    /// The requested type, by default batch tokens.
     DefaultBatch,
 }
 
@@ -137,10 +137,11 @@ impl Role {
         serde_json::to_vec(self).map_err(|error| Refusal::internal(format!("token role: {error}")))
     }
 
-    /// Takes over what is given, and leaves the rest. `max_s` is the mount's longest lease. Gives warnings.
+    /// Applies the given parameters and leaves other settings unchanged. `max_s` is the mount's maximum lease TTL.
+    /// Returns warnings.
     ///
     /// # Errors
-    /// A parameter has a wrong value, or they do not go together.
+    /// A parameter is invalid, or the parameters conflict.
     pub(super) fn update(&mut self, params: &Params<'_>, max_s: i64) -> Result<Vec<String>, Refusal> {
         let mut warnings = Vec::new();
         let names = |field| Ok::<_, Refusal>(params.strings(field)?.map(|names| sanitize_policies(&names, false)));
@@ -177,7 +178,7 @@ impl Role {
         Ok(warnings)
     }
 
-    /// A parameter that has a new name, with `token_` before it, and an old one. The new one wins.
+    /// Reads a parameter under its `token_`-prefixed name or its legacy name. The prefixed name takes precedence.
     fn either<T>(
         &mut self,
         old: &'static str,
@@ -222,7 +223,7 @@ impl Role {
         Err(Refusal::malformed(format!("'token_type' cannot be 'batch' when role is set to generate {never}")))
     }
 
-    /// As a read shows it.
+    /// Returns the data of a read response.
     pub(super) fn shown(&self, name: &str) -> Value {
         let old = |name: &str| self.by_old_name.iter().any(|old| old == name);
         let mut shown = json!({
@@ -254,12 +255,12 @@ impl Role {
         shown
     }
 
-    /// The longest life of a token for which `asked` nanoseconds are asked, in nanoseconds; 0 for none.
+    /// Returns the effective explicit max TTL for a `requested` one, both in nanoseconds; 0 for none.
     pub(in crate::token) fn explicit_max(&self, asked: i64, warn: impl FnOnce(String)) -> i64 {
         Self::stricter("Explicit max TTL", asked, self.explicit_max_ttl_s, warn)
     }
 
-    /// The same for its period.
+    /// Like [`Self::explicit_max`], for the period.
     pub(in crate::token) fn period(&self, asked: i64, warn: impl FnOnce(String)) -> i64 {
         Self::stricter("Period", asked, self.period_s, warn)
     }
@@ -275,7 +276,7 @@ impl Role {
         least
     }
 
-    /// The type of a token for which `asked` is asked.
+    /// Returns the effective token type for a `requested` one.
     pub(in crate::token) fn kind<'a>(&self, asked: &'a str) -> &'a str {
         match (self.kind, asked) {
             (Kind::Service, _) => "service",
@@ -284,22 +285,22 @@ impl Role {
         }
     }
 
-    /// Whether a token may stand for the entity with this alias, which is in lower case.
+    /// Returns whether a token may be tied to the entity with this lower-case alias.
     pub(in crate::token) fn allows_alias(&self, alias: &str) -> bool {
         self.allowed_entity_aliases.iter().flatten().any(|allowed| fits(&allowed.to_ascii_lowercase(), alias))
     }
 
-    /// Whether the role decides about policies, and not what the caller holds.
+    /// Returns whether the role, rather than the caller's policies, determines which policies are allowed.
     pub(in crate::token) fn decides_policies(&self) -> bool {
         [&self.allowed_policies, &self.allowed_policies_glob, &self.disallowed_policies, &self.disallowed_policies_glob]
             .iter()
             .any(|names| !names.is_empty())
     }
 
-    /// The policies of a token for which `given` are asked; the caller's are `parent`.
+    /// Returns the policies of a new token. `given` are the requested ones and `parent` the caller's.
     ///
     /// # Errors
-    /// The text of the refusal.
+    /// A policy is not allowed; the value is the error message.
     pub(in crate::token) fn policies(
         &self,
         given: &[String],
@@ -337,7 +338,7 @@ impl Role {
     }
 }
 
-/// The lesser of two bounds, of which 0 is none.
+/// Returns the lesser of two limits, where 0 means unlimited.
 pub(in crate::token) fn lesser(one: i64, other: i64) -> i64 {
     if one == 0 || other == 0 { one + other } else { one.min(other) }
 }
@@ -348,7 +349,7 @@ fn set<T>(place: &mut T, given: Option<T>) {
     }
 }
 
-/// Addresses and networks, each in its one form.
+/// Parses addresses and CIDR blocks into canonical form.
 fn networks(params: &Params<'_>, name: &str) -> Result<Option<Vec<String>>, Refusal> {
     let Some(given) = params.strings(name)? else { return Ok(None) };
     let what = if name == "bound_cidrs" { "bound_cidrs" } else { "role fields" };
@@ -357,7 +358,7 @@ fn networks(params: &Params<'_>, name: &str) -> Result<Option<Vec<String>>, Refu
     networks.map(Some).map_err(|why| Refusal::malformed(format!("error parsing {what}: {why}")))
 }
 
-/// What may stand after a role's name in the path of its tokens: three characters of a name in a row are enough.
+/// Validates `path_suffix`. The pattern is unanchored, so three consecutive name characters are enough.
 fn check_suffix(suffix: &str) -> Result<(), Refusal> {
     let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let fits = suffix.split(|c| !is_word(c) && c != '-' && c != '.').any(|part| {
@@ -375,7 +376,7 @@ fn check_suffix(suffix: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a name fits a pattern, in which each `*` stands for any text.
+/// Returns whether a name matches a pattern in which each `*` matches any text.
 fn fits(pattern: &str, name: &str) -> bool {
     let Some((head, mut rest)) = pattern.split_once('*') else { return pattern == name };
     let Some(mut name) = name.strip_prefix(head) else { return false };
@@ -386,7 +387,7 @@ fn fits(pattern: &str, name: &str) -> bool {
     name.ends_with(rest)
 }
 
-/// Names as Go prints a list of quoted texts.
+/// Formats names as Go prints a slice of quoted strings.
 fn quoted(names: &[String]) -> String {
     let names: Vec<String> = names.iter().map(|name| gotext::quote(name)).collect();
     format!("[{}]", names.join(" "))

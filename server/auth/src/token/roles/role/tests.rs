@@ -30,7 +30,7 @@ fn new_names_win_over_old_ones() {
 }
 
 #[test]
-fn what_is_refused_changes_nothing_that_is_stored() {
+fn rejects_invalid_parameters() {
     for (body, why) in [
         (r#"{"token_type":""}"#, "invalid 'token_type' value \"\""),
         (r#"{"token_type":5}"#, "invalid 'token_type' value \"5\""),
@@ -56,7 +56,7 @@ fn what_is_refused_changes_nothing_that_is_stored() {
 }
 
 #[test]
-fn policies_by_a_role() {
+fn role_constrains_policies() {
     type Names = &'static [&'static str];
     let allowed = r#"{"allowed_policies":"a,b"}"#;
     let globs = r#"{"allowed_policies_glob":"app-*"}"#;
@@ -82,7 +82,7 @@ fn policies_by_a_role() {
 }
 
 #[test]
-fn patterns() {
+fn matches_glob_patterns() {
     for (pattern, name, is_like) in [
         ("app-*", "app-x", true),
         ("app-*", "web-x", false),
