@@ -110,7 +110,7 @@ fn secret_id<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> 
     };
     let put = move |draft: &mut Draft<'_>| {
         let role = rows::role(draft, at.mount.id, role)?.filter(|role| role.hmac_key.as_ref() == Some(&role_key));
-        let role = role.ok_or(waits("its role is not here"))?;
+        let role = role.ok_or(waits("its role has not been imported"))?;
         let (key, mut secret) = (rows::digest_key(draft.keyring(), role.id, hmac.expose()), secret.clone());
         if let Some(here) = rows::secret_id(draft, &key)? {
             if here.uses > 0 && secret.uses > 0 {

@@ -105,7 +105,7 @@ fn alias<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
         let double = rows::alias_at(draft, &place)?.filter(|other| other.id != id);
         let double =
             double.map(|double| made_by_a_login(draft, &double, &place).map(|made| (double, made))).transpose()?;
-        let owner = owner.ok_or(waits("its entity is not here"))?;
+        let owner = owner.ok_or(waits("its entity has not been imported"))?;
         if let Some((double, made)) = double {
             change::remove_alias(draft, &double)?;
             if made.id != owner.id {
@@ -162,7 +162,7 @@ fn group<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
 
 fn place(draft: &mut Draft<'_>, at: At<'_>, alias: &content::Alias) -> Result<Place, Refusal> {
     let mount = mount_of(draft, at, &alias.mount)?.filter(|mount| mount.is_auth());
-    Ok(Place::at(&mount.ok_or(waits("the log-in method of the alias is not here"))?, &alias.name))
+    Ok(Place::at(&mount.ok_or(waits("the auth method of the alias has not been imported"))?, &alias.name))
 }
 
 /// Membership of an entity or a group in a group.
@@ -190,11 +190,11 @@ impl Membership {
 
     fn put(self, draft: &mut Draft<'_>) -> Result<(), Refusal> {
         let Self { of, group, member } = self;
-        rows::group(draft, group)?.ok_or(waits("the group is not here"))?;
+        rows::group(draft, group)?.ok_or(waits("the group has not been imported"))?;
         if of == rows::ENTITY_MEMBERS {
-            rows::entity(draft, member)?.ok_or(waits("the member is not here"))?;
+            rows::entity(draft, member)?.ok_or(waits("the member has not been imported"))?;
         } else {
-            rows::group(draft, member)?.ok_or(waits("the member is not here"))?;
+            rows::group(draft, member)?.ok_or(waits("the member has not been imported"))?;
             if above::closes_circle(group, &[member], |of| Ok::<_, Refusal>(rows::belongings(draft, of)?.groups))? {
                 return Err(Refusal::malformed("a group cannot be in itself, nor in a group that it contains"));
             }

@@ -95,13 +95,13 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, given: &content::Token, mut token: Tok
     let group = match (&given.login, &given.parent, &here) {
         (Some((mount, alias)), _, _) => {
             let mount = mount_of(draft, at, mount)?.filter(|mount| mount.is_auth());
-            let mount = mount.ok_or(waits("its log-in method is not here"))?.id;
+            let mount = mount.ok_or(waits("its auth method has not been imported"))?.id;
             token.login = Some(Origin { mount, alias: alias.clone() });
             mount.0.to_vec()
         }
         // A token's parent never changes, so the token tree cannot form a cycle.
         (None, Some(_), Some(here)) if here.token.login.is_none() => here.group.clone(),
-        (None, Some(parent), None) => find(draft, parent)?.ok_or(waits("its parent is not here"))?.key.to_vec(),
+        (None, Some(parent), None) => find(draft, parent)?.ok_or(waits("its parent has not been imported"))?.key.to_vec(),
         (None, _, _) => Vec::new(),
     };
     token.orphan = token.login.is_some() || group.is_empty();

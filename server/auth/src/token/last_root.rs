@@ -43,8 +43,8 @@ pub(super) async fn spare(context: &Context<'_>, key: &[u8; 32], reach: Reach) -
     }
     let with_it = match (reach, children) {
         (Reach::Alone, _) | (_, 0) => String::new(),
-        (_, 1) => "; a token that was made with it ends with it".to_owned(),
-        (_, many) => format!("; {many} tokens that were made with it end with it"),
+        (_, 1) => "; its child token would also be revoked".to_owned(),
+        (_, many) => format!("; its {many} child tokens would also be revoked"),
     };
     Err(Refusal::malformed(format!("this is the last token with the policy root{with_it}")))
 }
