@@ -188,7 +188,7 @@ fn check_newest(worker: &Worker, progress: &mut Progress) -> Result<(), ()> {
             Ok(())
         }
         Err(what) => {
-            worker.app.failure.stop(&what);
+            worker.app.fail(&what);
             Err(())
         }
     }

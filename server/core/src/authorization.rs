@@ -1,6 +1,5 @@
 //! Authorization: ACL policies, Cedar rules, and the authorization for one operation on one secret.
 
 pub mod decision;
-pub mod grants;
 pub mod rights;
 pub mod secret;

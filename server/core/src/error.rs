@@ -135,7 +135,7 @@ pub struct Parts {
 const INVALID_TOKEN: &str = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
 
 /// The message for a request whose outcome is unknown.
-pub(super) const UNKNOWN: &str = "it is not known whether this was done: read before you try again, or send it again with the \
+pub(crate) const UNKNOWN: &str = "it is not known whether this was done: read before you try again, or send it again with the \
                        Idempotency-Key that it came with";
 
 /// Renders one error as Vault renders an error of a handler.
@@ -349,22 +349,6 @@ impl From<FieldError> for Refusal {
     }
 }
 
-/// The wording of Vault's routes.
-impl From<ChangeError> for Refusal {
-    fn from(error: ChangeError) -> Self {
-        match error {
-            ChangeError::Missing => Fault::Absent.into(),
-            ChangeError::Exists => Fault::CasMismatch.into(),
-            ChangeError::CurrentRemoved(metadata) => Fault::Deleted(Some(metadata)).into(),
-            ChangeError::Kv(error) => error.into(),
-            ChangeError::Lifecycle(error @ LifecycleError::VersionNotFound(_)) => {
-                Self::AbsentBecause(error.to_string().into())
-            }
-            ChangeError::Lifecycle(error) => Self::malformed(error.to_string()),
-            ChangeError::Refused(refusal) => refusal,
-        }
-    }
-}
 
 impl From<KvError> for Refusal {
     fn from(error: KvError) -> Self {

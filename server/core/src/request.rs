@@ -31,7 +31,6 @@ pub use self::progress::Progress;
 use crate::error::Refusal;
 use crate::request::evidence::Evidence;
 use crate::request::idempotency_key::CallersId;
-use crate::request::strict;
 use crate::request::upload::Upload;
 
 /// The path of the metrics endpoint.

@@ -75,7 +75,7 @@ pub struct Standing {
 }
 
 /// A peer's status and the still open connection to it.
-pub(crate) struct Peer {
+pub struct Peer {
     pub standing: Standing,
     stream: TlsStream<TcpStream>,
 }

@@ -6,6 +6,7 @@ pub mod migration;
 pub mod rewrap;
 pub mod store;
 
+use crate::engines::external;
 use std::time::Duration;
 
 use keyward_core::runtime::job::{Job, On, repeat};

@@ -103,11 +103,3 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
     Ok(last)
 }
 
-/// Whether all rows and versions are sealed by `epoch`.
-pub fn is_done(reader: &keyward_storage::Reader, epoch: u32) -> bool {
-    let sealed = Table::ALL.into_iter().filter(|table| *table != Table::Config);
-    let rows: Vec<_> = sealed.flat_map(|table| reader.scan(table, None, usize::MAX).unwrap()).collect();
-    let versions = reader.versions_after(0, usize::MAX).unwrap();
-    let versions = versions.iter().map(|(_, wrapped)| keyward_crypto::keyring::wrap_epoch(wrapped));
-    rows.iter().map(|row| row_epoch(&row.body)).chain(versions).all(|sealed| sealed == Some(epoch))
-}

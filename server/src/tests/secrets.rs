@@ -5,4 +5,4 @@ mod external;
 mod folder;
 mod kv;
 mod migration;
-mod rewrap;
+pub(super) mod rewrap;

@@ -29,7 +29,7 @@ pub struct Staging {
 }
 
 /// Removes files left by an interrupted restore.
-pub(crate) fn clean(store: &Store) {
+pub fn clean(store: &Store) {
     if remove(&store.directory().join(FOLDER)) {
         tracing::warn!("a restore was interrupted; its temporary files were removed");
     }

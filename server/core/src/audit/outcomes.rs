@@ -166,3 +166,6 @@ impl std::fmt::Debug for Outcomes {
         f.debug_struct("WriteRecorder").field("backlog", &self.late).finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -105,7 +105,7 @@ const RECORDS_FORMAT: u32 = 2;
 
 /// Further records of a command, added only by [`AuditContext::add_record`].
 #[derive(Debug, Clone, Default)]
-pub struct Others(Vec<Facts>);
+pub struct Others(pub(super) Vec<Facts>);
 
 impl Facts {
     /// Creates the context of a request.

@@ -1,5 +1,6 @@
 //! A caller's rights: the single entry point for permission checks.
 
+use crate::audit::denial::Outcome;
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 
@@ -179,7 +180,7 @@ impl<'a> Rights<'a> {
         let (request, sender) = self.request.unzip();
         let weighed =
             others.weigh(&verdict, request, &Question { sender: sender.unwrap_or(Sender::Unbound), ..question });
-        Verdict { allowed: weighed.is_ok_and(|(outcome, _)| outcome == decision::Outcome::Allowed), ..verdict }
+        Verdict { allowed: weighed.is_ok_and(|(outcome, _)| outcome == Outcome::Allowed), ..verdict }
     }
 
     /// Whether an operation without parameters is permitted.

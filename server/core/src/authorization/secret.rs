@@ -10,7 +10,7 @@
 //! | [`OperatorAuthorization`] | operations on a whole mount: migration, import, upgrade, removal, `audit/resolve` |
 //!
 //! ```
-//! use crate::authorization::secret::{Authorization, Read};
+//! use keyward_core::authorization::secret::{Authorization, Read};
 //! fn path<'a>(authorization: &'a Authorization<'_, Read>) -> &'a str {
 //!     authorization.path()
 //! }
@@ -19,7 +19,7 @@
 //! The operation cannot be replaced:
 //!
 //! ```compile_fail
-//! use crate::authorization::secret::{Authorization, Read};
+//! use keyward_core::authorization::secret::{Authorization, Read};
 //! fn widen(authorization: &mut Authorization<'_, Read>, other: Read) {
 //!     authorization.operation = other;
 //! }

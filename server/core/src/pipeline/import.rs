@@ -3,6 +3,7 @@
 //! An importer handles one type of item: it reads, writes and removes it. The [`ledger`] decides, in the same way for
 //! all types, whether that happens.
 
+use crate::tables::ledger;
 use std::borrow::Cow;
 
 use keyward_api::import::Hidden;

@@ -190,7 +190,7 @@ impl<'a> Claim<'a> {
 /// # Errors
 /// The method rejects the login, or the token cannot be written.
 pub(super) async fn run(context: &Context<'_>, find_out: Reply<'_, Claim<'_>>) -> Result<Answer, Refusal> {
-    let method = context.mount()?.engine.map_or("", |engine| engine.kind);
+    let method = context.mount()?.engine.map_or("", |engine| engine.kind());
     context.note(|facts| {
         facts.set(EventKind::AuthSuccess, "login", method);
         facts.login = Some(record::Login { method, principal: None });

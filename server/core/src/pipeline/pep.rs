@@ -7,12 +7,12 @@
 //!
 //! ```
 //! // Other modules can name a permit,
-//! fn named(_: crate::pipeline::pep::Permit) {}
+//! fn named(_: keyward_core::pipeline::pep::Permit) {}
 //! ```
 //!
 //! ```compile_fail
 //! // but cannot access its fields or construct one.
-//! fn opened(permit: crate::pipeline::pep::Permit) {
+//! fn opened(permit: keyward_core::pipeline::pep::Permit) {
 //!     let _ = permit.caller;
 //! }
 //! ```
@@ -38,7 +38,7 @@ use keyward_policy::{KeysFilter, Operation};
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Params;
 
-pub(crate) use self::life::confirm;
+pub use self::life::confirm;
 pub use self::life::{Elsewhere, enforce, led_term, refuse, refuse_mount, turn_away};
 pub use self::verdict::judge;
 use crate::audit::record::Facts;

@@ -48,7 +48,7 @@ pub fn paused_as_of(worker: &Worker) -> Result<Option<Timestamp>, Refusal> {
 }
 
 /// Whether a restore has revoked the batch tokens of this time, or may be about to.
-pub(super) fn is_revoked(worker: &Worker, created: Timestamp) -> Result<bool, Refusal> {
+pub(crate) fn is_revoked(worker: &Worker, created: Timestamp) -> Result<bool, Refusal> {
     Ok(worker.app.cluster.restore().is_some()
         || Restored::load(worker.reader())?.is_some_and(|restored| restored.revoked_until_s >= Some(created.seconds())))
 }

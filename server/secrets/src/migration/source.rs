@@ -1,5 +1,6 @@
 //! Access to the external store of a migration, on the server's own behalf.
 
+use keyward_core::tables::engine::EngineType;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -41,6 +42,7 @@ impl<'a> Source<'a> {
     pub(super) fn of(worker: &'a Worker, mount: &Mount, kind: &str) -> Result<Self, Refusal> {
         let engine = Registry::of(&worker.app).engine(kind).filter(|engine| engine.provider.is_some());
         let engine = Some(engine.ok_or(Refusal::Problem(Problem::PROVIDER_NOT_SUPPORTED))?);
+        let engine = engine.map(|engine| engine as &dyn EngineType);
         let mount = Arc::new(Mount { kind: kind.to_owned().into(), engine, ..mount.clone() });
         let unrecorded = RefCell::new(Facts::of_server(&worker.app.barrier));
         Ok(Self { worker, operator: super::operator(mount.id), mount, unrecorded })

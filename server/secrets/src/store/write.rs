@@ -407,3 +407,20 @@ impl From<LifecycleError> for ChangeError {
         Self::Lifecycle(error)
     }
 }
+
+/// The wording of Vault's routes.
+impl From<ChangeError> for Refusal {
+    fn from(error: ChangeError) -> Self {
+        match error {
+            ChangeError::Missing => Fault::Absent.into(),
+            ChangeError::Exists => Fault::CasMismatch.into(),
+            ChangeError::CurrentRemoved(metadata) => Fault::Deleted(Some(metadata)).into(),
+            ChangeError::Kv(error) => error.into(),
+            ChangeError::Lifecycle(error @ LifecycleError::VersionNotFound(_)) => {
+                Self::AbsentBecause(error.to_string().into())
+            }
+            ChangeError::Lifecycle(error) => Self::malformed(error.to_string()),
+            ChangeError::Refused(refusal) => refusal,
+        }
+    }
+}

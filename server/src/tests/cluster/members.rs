@@ -18,7 +18,7 @@ use keyward_node::config::Tls;
 use keyward_core::pipeline::pep::UNSETTLED_MIN;
 use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
-use keyward_secrets::rewrap;
+use crate::tests::secrets::rewrap;
 use keyward_peers::certificate::Held;
 use keyward_peers::dialer::dial;
 use keyward_peers::join_client;

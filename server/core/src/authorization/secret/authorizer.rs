@@ -1,5 +1,6 @@
 //! Decisions about secrets other than the one in a request's path.
 
+use keyward_model::Id;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -366,7 +367,7 @@ impl<'a> Authorizer<'a> {
     }
 
     /// Checks the implied route of an operation whose own route the enforcement point has permitted.
-    pub(super) fn check_implied(
+    pub(crate) fn check_implied(
         self,
         mount: &Mount,
         path: &str,

@@ -25,7 +25,7 @@ use crate::tables::mounts::Closed;
 const NO_TERM: u64 = 0;
 /// How long a leader's state must have been behind its log before it accepts a step-down request anyway. A new leader
 /// is briefly behind, and the missing entries may revoke the caller's token.
-pub(crate) const UNSETTLED_MIN: Duration = Duration::from_secs(8);
+pub const UNSETTLED_MIN: Duration = Duration::from_secs(8);
 
 /// How long a write waits for a mount whose secrets are being moved to another store.
 const MOVE_MAX: Duration = Duration::from_secs(10);
@@ -166,7 +166,7 @@ fn speaks_for_all(worker: &Worker, route: &Route) -> bool {
 
 /// Confirms that this node was still the leader during the request, since a newer leader may have superseded its state.
 /// A request that committed a write needs no confirmation, because only the leader can commit.
-pub(crate) async fn confirm(worker: &Worker, facts: &RefCell<Facts>) -> Result<(), Refusal> {
+pub async fn confirm(worker: &Worker, facts: &RefCell<Facts>) -> Result<(), Refusal> {
     let term = facts.borrow().progress.term;
     if term.is_none() || !untouched(facts) {
         return Ok(());

@@ -171,7 +171,7 @@ pub async fn keep_sessions(worker: &Worker) -> Result<(), Refusal> {
     }
     let mounts = Arc::clone(&worker.tables()?.mounts);
     worker.app.state::<Kept>().keep_only(&mounts);
-    let is_ours = |mount: &&Arc<Mount>| mount.external_store().is_some_and(|elsewhere| NAMES.contains(&elsewhere.name));
+    let is_ours = |mount: &&Arc<Mount>| mount.external_store().is_some_and(|name| NAMES.contains(&name));
     for mount in mounts.iter().filter(is_ours) {
         let remote = remote(worker, mount)?;
         if let Err(fault) = remote.vault.keep_session().await {
