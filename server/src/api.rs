@@ -1,4 +1,4 @@
-//! Faces of the API beside Vault's.
+//! Keyward's own APIs, served alongside the Vault-compatible API.
 
 mod input;
 

@@ -1,4 +1,4 @@
-//! The outer shell: connections, limits, TLS, and the translation between HTTP and requests.
+//! The HTTP layer: connections, limits, TLS, request parsing, and forwarding to the leader.
 
 pub mod forward;
 

@@ -1,4 +1,5 @@
-//! Several operations in one request: `/v1/bulk`. Each is decided before the first one is done, and has a record of its own.
+//! `/v1/bulk`: several operations in one request. All are authorized before the first one runs, and each gets its own
+//! audit record.
 
 mod copy;
 
@@ -24,7 +25,7 @@ use self::input::{Batch, Operation};
 use self::run::Failed;
 use crate::api::input::{Members, Query};
 
-/// The face, as the enforcement point knows it.
+/// The bulk API, as registered with the enforcement point.
 pub static FACE: Engine =
     Engine { kind: "bulk", stands: Stands::Fixed("bulk"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
@@ -56,7 +57,7 @@ async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
         let proof = match Box::pin(decider.decide(operation, records, is_repeated)).await {
             Ok(proof) if batch.atomic && !proof.is_local() => Err(Refusal::explained(
                 Problem::PROVIDER_NOT_SUPPORTED,
-                "`atomic` is for secrets that stand in this server",
+                "`atomic` is for secrets stored in this server",
             )),
             Err(refusal) if !refusal.is_about_an_item() => return Err(refusal),
             decided => decided,
@@ -69,7 +70,7 @@ async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
         let denied = refused.iter().any(|item| item.problem.is_denial());
         return Err(Refusal::Items(if denied { Problem::ACCESS_DENIED } else { first.problem }, refused));
     }
-    // Those that were refused are told each by itself.
+    // Rejected operations are reported individually.
     context.note(|facts| facts.refused = None);
     if batch.atomic {
         let proofs: Vec<_> = proofs.into_iter().flatten().collect();
@@ -79,7 +80,7 @@ async fn bulk(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(Answer::bare(200, &json!({ "results": results })))
 }
 
-/// Does one after the other.
+/// Runs the operations sequentially.
 async fn one_by_one(
     context: &Context<'_>,
     batch: &Batch<'_>,
@@ -103,7 +104,7 @@ async fn one_by_one(
                     Err(Failed { refusal: Refusal::Repeated(done), .. }) => {
                         success(json!({ "version": done.version, "repeated": true }))
                     }
-                    // Nothing was done yet: another node may take all of it.
+                    // Nothing has been written yet, so another node can handle the whole batch.
                     Err(Failed { refusal: Refusal::NotLeader, .. }) if !context.facts().borrow().progress.begun => {
                         return Err(Refusal::NotLeader);
                     }
@@ -119,7 +120,7 @@ async fn one_by_one(
     Ok(results)
 }
 
-/// Does all in one command, or nothing.
+/// Runs all operations atomically, in one command.
 async fn all_or_none(
     context: &Context<'_>,
     operations: &[Operation<'_>],
@@ -155,7 +156,7 @@ async fn all_or_none(
             refusal
         }
     });
-    // What changed nothing was carried by no command.
+    // If nothing changed, no command carried the audit records, so they are written here.
     let (outcome, code) = match &written {
         Ok(_) => (EventOutcome::Success, None),
         Err(refusal) if refusal.is_denial() => (EventOutcome::Deny, Some(refusal.parts().code)),
@@ -171,7 +172,7 @@ async fn all_or_none(
     written
 }
 
-/// Whether something is wrong with one operation, and not with the server.
+/// Whether the error concerns one operation rather than the server.
 fn is_about_a_secret(refusal: &Refusal) -> bool {
     !matches!(
         refusal,

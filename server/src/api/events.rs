@@ -1,4 +1,4 @@
-//! `GET /v1/events`: changes as they happen, as server-sent events.
+//! `GET /v1/events`: streams changes as server-sent events.
 
 mod watcher;
 
@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 use self::watcher::{Message, Wish};
 use crate::api::input::{Query, invalid};
 
-/// The face, as the enforcement point knows it.
+/// The events API, as registered with the enforcement point.
 pub static FACE: Engine =
     Engine { kind: "events", stands: Stands::Fixed("events/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
@@ -32,7 +32,7 @@ const ENDPOINTS: &[Endpoint] = &[Endpoint {
     ..Endpoint::READ
 }];
 
-/// Milliseconds after which a client comes again.
+/// The client's reconnection delay, in milliseconds.
 const RETRY_MS: u32 = 1000;
 
 fn watch(context: &Context<'_>) -> Result<Answer, Refusal> {
@@ -48,7 +48,7 @@ fn watch(context: &Context<'_>) -> Result<Answer, Refusal> {
     let types = query.get("types").into_iter().flat_map(|names| names.split(','));
     let kinds = types.map(|name| Kind::ALL.iter().find(|kind| kind.name() == name).copied());
     let kinds =
-        kinds.collect::<Option<_>>().ok_or_else(|| invalid("`types` has names of events, with commas between"))?;
+        kinds.collect::<Option<_>>().ok_or_else(|| invalid("`types` must be a comma-separated list of event types"))?;
     if context.request.wrap_ttl.is_some() {
         return Err(invalid("a stream cannot be wrapped"));
     }
@@ -59,19 +59,20 @@ fn watch(context: &Context<'_>) -> Result<Answer, Refusal> {
     let after = after.map(|id| id.to_str().unwrap_or_default().to_owned()).filter(|id| !id.is_empty());
     let stream = watcher::watch(context, Wish { uri, kinds, after }, write)?;
     let mut answer = Answer::new(200, Form::Stream(EVENT_STREAM, stream));
-    // Proxies that collect answers would hold events back.
+    // Buffering proxies would delay events.
     answer.headers.push((HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")));
     Ok(answer)
 }
 
-/// As the standard of server-sent events has it. An id without data moves the client on, and tells it nothing.
+/// Encodes a message as a server-sent event. An id without data advances the client's position without dispatching an
+/// event.
 fn write(message: &Message<'_>, text: &mut Vec<u8>) {
     let written = match message {
         Message::At(place) => write!(text, "retry: {RETRY_MS}\nid: {place}\n\n"),
         Message::Resync(place) => event(text, *place, "resync", &json!({ "type": "resync" })),
         Message::Change(place, change, uri) => event(text, *place, change.kind.name(), &shown(change, uri.as_deref())),
     };
-    drop(written); // memory takes everything
+    drop(written); // writing to a `Vec` cannot fail
 }
 
 fn event(text: &mut Vec<u8>, place: Place, name: &str, data: &Value) -> std::io::Result<()> {

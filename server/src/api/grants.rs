@@ -1,4 +1,5 @@
-//! Grants over HTTP: `/v1/grants…`. Everybody makes, sees and revokes their own; who may administer them, those of others.
+//! The grants API: `/v1/grants…`. Callers create, read and revoke their own grants; administrators can also read and
+//! revoke those of others.
 
 mod input;
 
@@ -20,12 +21,12 @@ use serde_json::json;
 
 use crate::api::input::{Members, Query, invalid, purpose};
 
-/// The path that policies name to let somebody see and revoke the grants of others. It needs `sudo`.
+/// The ACL path that allows reading and revoking other callers' grants. Requires `sudo`.
 const ADMINISTERED: &str = "sys/authz/grants";
-/// Grants on a page.
+/// Maximum grants per page.
 const PAGE_MAX: usize = 1000;
 
-/// The face, as the enforcement point knows it.
+/// The grants API, as registered with the enforcement point.
 pub static FACE: Engine =
     Engine { kind: "grants", stands: Stands::Fixed("grants/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
@@ -78,7 +79,7 @@ async fn create(context: &Context<'_>) -> Result<Answer, Refusal> {
     issue_one(context, wanted, jti.as_deref(), None).await
 }
 
-/// Issues one grant, whose record is that of the request. `renews` is the row key of the grant that it replaces.
+/// Issues one grant, audited in the request's own record. `renews` is the row key of the grant that it replaces.
 async fn issue_one(
     context: &Context<'_>,
     wanted: Wanted,
@@ -90,11 +91,12 @@ async fn issue_one(
     context.note(|own| own.tell_as(facts));
     let issued = issue::write(context, vec![judged?], jti, renews).await?;
     let keys = context.keys()?;
-    let issued = issued.first().ok_or_else(|| Refusal::internal("a grant that was written is gone"))?;
+    let issued = issued.first().ok_or_else(|| Refusal::internal("the grant just written is missing"))?;
     Ok(Answer::bare(201, &output::issued(&keys, issued)))
 }
 
-/// Each item has a record of its own. If the whole batch is refused, the record of the request names no secret.
+/// Issues a batch of grants, with one audit record per item. If the whole batch is rejected, the request's record names
+/// no secret.
 async fn batch(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.session()?;
     let body = Members::of(context.params.body(), &input::BATCH)?;
@@ -153,7 +155,7 @@ fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     };
     let after = match query.get("after") {
         None => None,
-        Some(id) => Some(output::cursor(id).ok_or_else(|| invalid("`after` must be the `next` of the page before"))?),
+        Some(id) => Some(output::cursor(id).ok_or_else(|| invalid("`after` must be the `next` value of the previous page"))?),
     };
     let all = match query.get("all") {
         None | Some("false") => false,
@@ -202,7 +204,7 @@ async fn revoke(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(Answer::bare(200, &json!({ "revoked": revoked })))
 }
 
-/// A new grant for one that can be renewed: decided in full, within the bounds of the old one.
+/// Replaces a renewable grant with a new one, authorized from scratch and within the old grant's limits.
 async fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     Members::of(context.params.body(), &[])?;
     let found = named(context, id)?;
@@ -227,8 +229,8 @@ async fn renew(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     issue_one(context, wanted, None, Some(&found.key)).await
 }
 
-/// The grant with this id, for its holder and for who administers them. To all others it does not exist.
-/// The record of the request names it.
+/// Looks up a grant by id and adds it to the request's audit record. Callers other than its holder or an administrator
+/// get "not found".
 fn named(context: &Context<'_>, id: &str) -> Result<std::sync::Arc<OpenedGrant>, Refusal> {
     let session = context.session()?;
     let id = id.strip_prefix("gr_").and_then(Ulid::parse);

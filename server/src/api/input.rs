@@ -1,4 +1,5 @@
-//! What a request of the native face may bring: a strict JSON body, or a query with each name once.
+//! Strict input parsing for the native APIs: JSON bodies without unknown members, and queries without duplicate
+//! parameters.
 
 use std::borrow::Cow;
 
@@ -9,23 +10,23 @@ use percent_encoding::percent_decode_str;
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
 
-/// The greatest number of a version.
+/// The highest version number.
 const VERSION_MAX: u64 = 4_294_967_295;
 
-/// `INVALID_FIELD` with a text that names the field.
+/// An `INVALID_FIELD` error with a message that names the field.
 pub(super) fn invalid(text: &'static str) -> Refusal {
     Refusal::explained(Problem::INVALID_FIELD, text)
 }
 
-/// The members of an object, of which only those in `known` may be there.
+/// A JSON object that has been checked for unknown members.
 #[derive(Clone, Copy)]
 pub(super) struct Members<'a>(Raw<'a>);
 
 impl<'a> Members<'a> {
-    /// Those of a body.
+    /// Checks a request body against the `known` members.
     ///
     /// # Errors
-    /// A member that is not known; a mount beside a URI, which names one.
+    /// An unknown member, or both `mount` and `uri` (which already names a mount).
     pub(super) fn of(body: Option<&'a Object<'a>>, known: &[&str]) -> Result<Self, Refusal> {
         if body.is_some_and(|body| body.get("uri").is_some() && body.get("mount").is_some()) {
             return Err(Refusal::Problem(Problem::DOUBLE_MOUNT_SOURCE));
@@ -33,40 +34,40 @@ impl<'a> Members<'a> {
         Self::within(body.map_or(Raw::NULL, Object::raw), known)
     }
 
-    /// Those of an object within a body.
+    /// Checks a nested object against the `known` members.
     ///
     /// # Errors
-    /// A member that is not known.
+    /// An unknown member.
     pub(super) fn within(object: Raw<'a>, known: &[&str]) -> Result<Self, Refusal> {
         let unknown = object.members().any(|(name, _)| !known.contains(&name.as_ref()));
         if unknown { Err(Refusal::Problem(Problem::UNKNOWN_FIELD)) } else { Ok(Self(object)) }
     }
 
-    /// A member as it came.
+    /// Returns a member as raw JSON.
     pub(super) fn get(self, name: &str) -> Option<Raw<'a>> {
         self.0.get(name)
     }
 
-    /// A string; `None` if it is not there.
+    /// Returns a string member, or `None` if it is absent.
     ///
     /// # Errors
-    /// It is something else: `why`.
+    /// Fails with `message` if it is not a string.
     pub(super) fn text(self, name: &str, why: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
         self.get(name).map(|raw| raw.string().ok_or_else(|| invalid(why))).transpose()
     }
 
-    /// The number of a version: 1 or more.
+    /// Returns a version number (at least 1).
     ///
     /// # Errors
-    /// It is something else or missing: `why`.
+    /// Fails with `message` if the member is missing or invalid.
     pub(super) fn version(self, name: &str, why: &'static str) -> Result<u64, Refusal> {
         self.get(name).and_then(number).filter(|number| (1..=VERSION_MAX).contains(number)).ok_or_else(|| invalid(why))
     }
 
-    /// A number, or `None` for null. The member must be there.
+    /// Returns a required number member, or `None` for null.
     ///
     /// # Errors
-    /// It is something else or missing: `why`.
+    /// Fails with `message` if the member is missing or invalid.
     pub(super) fn number_or_null(self, name: &str, why: &'static str) -> Result<Option<u64>, Refusal> {
         match self.get(name) {
             Some(raw) if raw.kind() == Kind::Null => Ok(None),
@@ -76,12 +77,12 @@ impl<'a> Members<'a> {
     }
 }
 
-/// A whole number as JSON writes it: digits only.
+/// Parses a non-negative JSON integer (digits only).
 fn number(raw: Raw<'_>) -> Option<u64> {
     (raw.kind() == Kind::Number).then(|| raw.text().parse().ok()).flatten()
 }
 
-/// The number of a version as text: digits only, no leading zero.
+/// Parses a version number: digits only, no leading zero.
 ///
 /// # Errors
 /// `INVALID_VERSION`.
@@ -91,7 +92,7 @@ pub(super) fn version(text: &str) -> Result<u64, Refusal> {
     number.ok_or(Refusal::Problem(Problem::INVALID_VERSION))
 }
 
-/// An alias by its name.
+/// Validates an alias name.
 ///
 /// # Errors
 /// `INVALID_ALIAS`.
@@ -99,12 +100,12 @@ pub(super) fn alias(name: &str) -> Result<String, Refusal> {
     if keyward_kv::is_alias(name) { Ok(name.to_owned()) } else { Err(Refusal::Problem(Problem::INVALID_ALIAS)) }
 }
 
-/// What a request says that it is for: 2 to 64 of `a-z 0-9 -`, beginning with a letter.
+/// Parses the declared `purpose`: 2 to 64 characters of `a-z 0-9 -`, starting with a letter.
 ///
 /// # Errors
-/// It is something else.
+/// The purpose is malformed.
 pub(super) fn purpose(body: Members<'_>) -> Result<Option<String>, Refusal> {
-    const WHY: &str = "`purpose` must be 2 to 64 of a-z, 0-9 and -, and begin with a letter";
+    const WHY: &str = "`purpose` must be 2 to 64 characters of a-z, 0-9 and -, and begin with a letter";
     let Some(text) = body.text("purpose", WHY)? else { return Ok(None) };
     let fits = (2..=64).contains(&text.len())
         && text.starts_with(|first: char| first.is_ascii_lowercase())
@@ -116,10 +117,11 @@ pub(super) fn purpose(body: Members<'_>) -> Result<Option<String>, Refusal> {
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads a query as sent. Each name and value is decoded once; `+` is a plus.
+    /// Parses a raw query string. Names and values are percent-decoded once; `+` stays a plus.
     ///
     /// # Errors
-    /// A name that is not `known`, stands twice or has no `=`; a bad escape; a mount beside a URI, which names one.
+    /// A parameter is not in `known`, is duplicated or has no `=`; an escape is invalid; or `mount` is given with a
+    /// URI, which already names one.
     pub(super) fn read(sent: &str, known: &[&str]) -> Result<Self, Refusal> {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for pair in sent.split('&').filter(|_| !sent.is_empty()) {
@@ -162,13 +164,13 @@ fn decoded(sent: &str) -> Result<String, Refusal> {
     Ok(text.into_owned())
 }
 
-/// The value of a version as the native API takes it: a text stands for an object with the key `value`.
+/// Converts a native API value to an object: a string becomes `{"value": …}`.
 pub(super) fn whole_value(value: Raw<'_>) -> SecretBytes {
     let text = value.text().as_bytes();
     SecretBytes::new(if value.kind() == Kind::Object { text.to_vec() } else { [b"{\"value\":", text, b"}"].concat() })
 }
 
-/// The number of a version as Vault's routes have it.
+/// Converts a version number to the signed type of Vault's API.
 pub(super) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

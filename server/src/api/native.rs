@@ -1,8 +1,8 @@
-//! The native face: `/v1/secrets…`, where secrets have ids, versions have a life, and aliases move by compare-and-swap.
+//! The native API, `/v1/secrets…`: secrets have ids, versions have a lifecycle, and aliases move by compare-and-swap.
 //!
-//! A call is turned into the path and the operation of the KV v2 mount that mean the same ([`Call`]), and policies decide
-//! about those: one policy speaks for both faces, and both work on one record. Requests are read strictly (no unknown
-//! member, no name twice, one spelling of a path), refusals are problem documents (RFC 9457) with a stable code.
+//! Each request is mapped to the equivalent KV v2 path and operation ([`Call`]), and policies are evaluated against
+//! those. One policy therefore covers both APIs, which share the same stored record. Parsing is strict (no unknown
+//! members, no duplicate names, canonical paths only), and errors are problem documents (RFC 9457) with a stable code.
 
 mod call;
 
@@ -29,11 +29,11 @@ use self::call::Understood;
 use self::route::Action;
 use crate::api::{input, search};
 
-/// The face, as the enforcement point knows it.
+/// The native API, as registered with the enforcement point.
 pub static FACE: Engine =
     Engine { kind: "native", stands: Stands::Fixed("secrets/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
-/// Its endpoints, below `secrets`. What a request means is read from its text ([`call`]); its record says that.
+/// The endpoints below `secrets`. [`call`] parses the action from the request and fills in the audit record.
 const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "native.list", at: "", ..READ },
     Endpoint { name: "native.create", at: "", ..WRITE },
@@ -46,7 +46,7 @@ const ENDPOINTS: &[Endpoint] = &[
 const READ: Endpoint = Endpoint { act: Act::Call(call::read), ..Endpoint::READ };
 const WRITE: Endpoint = Endpoint { act: Act::Call(call::read), ..Endpoint::WRITE };
 
-/// Answers a permitted call.
+/// Handles an authorized request.
 async fn act(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal> {
     check_mount(call)?;
     match &call.action {
@@ -54,7 +54,7 @@ async fn act(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal
         Action::Read(reading) if call.is_elsewhere() => elsewhere::value(context, call, reading).await,
         _ if call.is_elsewhere() => Err(Refusal::explained(
             Problem::PROVIDER_NOT_SUPPORTED,
-            "the secret stands in another store: change it, or read its metadata, on the paths of its mount",
+            "the secret is in an external store: use its mount's paths to change it or read its metadata",
         )),
         Action::Read(reading) => read::value(context, call, reading),
         Action::Show(view) => read::show(context, call, *view),
@@ -62,11 +62,11 @@ async fn act(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal
     }
 }
 
-/// Only a caller whom a policy permits the call learns that its mount does not exist.
+/// Checks the mount after authorization, so that only permitted callers learn that it does not exist.
 fn check_mount(call: &Understood) -> Result<(), Refusal> {
     match &call.place.mount {
         None => Err(input::invalid(
-            "there is no KV v2 mount of this name (`secret`, if none is named); `sys/mounts` lists those there are",
+            "there is no KV v2 mount of this name (default: `secret`); `sys/mounts` lists the mounts",
         )),
         Some(mount) => mount.serving(),
     }

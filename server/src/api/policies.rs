@@ -1,6 +1,6 @@
-//! Rules over HTTP: `/v1/policies…`. Texts are checked, kept as drafts, put in force, and taken back.
+//! The rules API, `/v1/policies…`: validates, drafts, activates and rolls back rule documents.
 //!
-//! Who may do that is for ACL policies alone to say, on the path [`PATH`]: no rule keeps anybody from taking a wrong one back.
+//! Only ACL policies on [`PATH`] control access, so a bad rule can never block its own rollback.
 
 mod change;
 
@@ -23,10 +23,10 @@ use keyward_core::tables::engine::Stands;
 use keyward_model::event::EventKind;
 use keyward_policy::{Ask, Operation};
 
-/// What ACL policies name to let somebody see rules (`read`) and change them (`update` with `sudo`).
+/// The ACL path for reading rules (`read`) and changing them (`update` with `sudo`).
 const PATH: &str = "sys/authz/policies";
 
-/// The face, as the enforcement point knows it.
+/// The rules API, as registered with the enforcement point.
 pub static FACE: Engine =
     Engine { kind: "policies", stands: Stands::Fixed("policies/"), endpoints: &[ENDPOINTS], ..Engine::SECRETS };
 
@@ -95,23 +95,23 @@ const fn told(kind: EventKind, action: &'static str) -> Told {
     Told { object: Some("rules"), ..Told::new(kind, action, "system") }
 }
 
-/// Whether the caller may see rules.
+/// Checks that the caller may read rules.
 ///
 /// # Errors
-/// It may not.
+/// Permission is denied.
 fn may_look(context: &Context<'_>) -> Result<(), Refusal> {
     may(context, Operation::Read).map(drop)
 }
 
-/// Whether the caller may change rules.
+/// Checks that the caller may change rules.
 ///
 /// # Errors
-/// It may not.
+/// Permission is denied.
 fn may_change(context: &Context<'_>) -> Result<(), Refusal> {
     if may(context, Operation::Update)? { Ok(()) } else { Err(Refusal::Denied) }
 }
 
-/// Whether the caller has `sudo` there.
+/// Checks `operation` on [`PATH`], and returns whether the caller also has `sudo`.
 fn may(context: &Context<'_>, operation: Operation) -> Result<bool, Refusal> {
     let ask = Ask { operation, path: PATH, parameters: Some(context.params), wrap_ttl: context.request.wrap_ttl };
     let rights = context.rights()?;
@@ -119,12 +119,12 @@ fn may(context: &Context<'_>, operation: Operation) -> Result<bool, Refusal> {
     if verdict.allowed { Ok(verdict.sudo) } else { Err(Refusal::Denied) }
 }
 
-/// The name of a version.
+/// Formats a version number as `pv_<n>`.
 fn pv(number: u64) -> String {
     format!("pv_{number}")
 }
 
-/// The number of a version by its name.
+/// Parses a `pv_<n>` version name.
 fn number(name: &str) -> Option<u64> {
     name.strip_prefix("pv_")?.parse().ok().filter(|number| pv(*number) == name)
 }

@@ -1,6 +1,6 @@
-//! `/api`: typed APIs, made with axum, and their OpenAPI text, which is made from the same code.
+//! `/api`: typed axum APIs, and the OpenAPI document generated from them.
 
-#[expect(unused_qualifications, reason = "the macro that describes a handler writes whole names")]
+#[expect(unused_qualifications, reason = "the utoipa macro emits fully qualified names")]
 mod secrets;
 
 use std::sync::LazyLock;
@@ -16,14 +16,14 @@ use keyward_core::error::Refusal;
 use keyward_core::pipeline::router::Router;
 use keyward_core::pipeline::router::Stop;
 
-/// The API, as the server knows it.
+/// The router, as registered with the server.
 pub static ROUTER: Router = Router { at: "/api/", routes: || API.0.clone() };
 
-/// The routes, and the text about them.
+/// The routes and their OpenAPI document.
 static API: LazyLock<(axum::Router, String)> = LazyLock::new(|| {
     let api = OpenApiRouter::with_openapi(Described::openapi()).nest("/api/secrets", secrets::routes());
     let (routes, described) = api.split_for_parts();
-    // Sorted, so that the text is the same whatever was built with it.
+    // Sorted, so that the output is the same in every build.
     let described = serde_json::to_value(&described).map(sorted).unwrap_or_default();
     let text = serde_json::to_string_pretty(&described).unwrap_or_default() + "\n";
     let routes = routes
@@ -38,7 +38,7 @@ static API: LazyLock<(axum::Router, String)> = LazyLock::new(|| {
     info(
         title = "Keyward",
         version = "1",
-        description = "Secrets by their URI, whoever keeps them. Errors are problem documents (RFC 9457).",
+        description = "Access secrets by URI, in any store. Errors are problem documents (RFC 9457).",
         license(name = "Apache-2.0", identifier = "Apache-2.0")
     ),
     modifiers(&Tokens),
@@ -47,7 +47,7 @@ static API: LazyLock<(axum::Router, String)> = LazyLock::new(|| {
 )]
 struct Described;
 
-/// How a token is presented.
+/// Adds the token security schemes to the OpenAPI document.
 struct Tokens;
 
 impl Modify for Tokens {

@@ -1,5 +1,5 @@
-//! `/v1/secrets/search`: secrets by a part of their name and by labels. A request looks at a bounded number of them and says where
-//! the next one goes on.
+//! `/v1/secrets/search`: finds secrets by name substring and labels. Each request examines a bounded number of secrets
+//! and returns a cursor for the next.
 
 mod input;
 
@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use self::input::Search;
 use crate::api::input::{Members, Query};
 
-/// Below `secrets`.
+/// The search endpoint, below `secrets`.
 pub const ENDPOINT: Endpoint = Endpoint {
     name: "native.search",
     at: "search",
@@ -88,7 +88,8 @@ fn may_know(authorizer: Authorizer<'_>, mount: &Arc<Mount>) -> Result<bool, Refu
     Ok(authorizer.rights()?.reach(&mount.path) || authorizer.try_authorize(mount, "", List::Folder)?.is_some())
 }
 
-/// A search of all mounts has a record for each mount in which the caller may find something. The first is the request's own.
+/// Audits one mount of a search across all mounts, if the caller may find anything in it. The first mount uses the
+/// request's own record.
 async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: &Mount) -> Result<(), Refusal> {
     let rights = authorizer.rights()?;
     if rights.others().is_none() && !rights.reach(&mount.path) {
@@ -109,7 +110,7 @@ async fn record_mount(context: &Context<'_>, authorizer: Authorizer<'_>, mount: 
 fn shown(mount: &Mount, path: &str) -> Value {
     let mut uri = format!("{}://{}", mount.scheme(), mount.path);
     escape(path, &mut uri);
-    // Vault's paths take names that no URI covers.
+    // Vault's API accepts names that cannot be written as a URI.
     let uri = SecretUri::parse(&uri, Form::Secret).is_ok().then_some(uri);
     json!({ "path": format!("{}{path}", mount.path), "uri": uri })
 }

@@ -1,8 +1,8 @@
-//! Where a request is answered: on this node, or by the leader.
+//! Handles a request on this node, or forwards it to the leader.
 //!
-//! Reads are answered by whoever was asked, from a state that holds everything acknowledged before: the node asks for a
-//! read point first. What may change something goes to the leader, over the link between the nodes, as it came; where
-//! the caller is reached stands beside it in fields of ours, which no client can set. A request is passed on once.
+//! Any node serves reads, after waiting for a read point so that its state includes every acknowledged write. Requests
+//! that may write are forwarded unchanged over the link between the nodes, with the client's address in internal
+//! headers that clients cannot set. A request is forwarded at most one hop.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -33,21 +33,21 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::http::quota;
 
-/// How long a request waits for a leader before its caller is told to come back.
+/// How long a request waits for a leader before the client is asked to retry.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// Pause before a leader that could not be reached is tried again.
+/// Delay before retrying an unreachable leader.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// How long the leader may take over a request that was passed on.
+/// Timeout for the leader's response to a forwarded request.
 const ANSWER_WAIT: Duration = Duration::from_secs(90);
-/// The same for one with a backup as its body.
+/// Timeout for a forwarded request that uploads a backup.
 const UPLOAD_WAIT: Duration = Duration::from_secs(3600);
 
-/// The status of a node that began a request with an id of its caller's, and does not know what became of it.
+/// Internal status: the node started a request with an idempotency key, and its outcome is unknown.
 pub(crate) const OUTCOME_UNKNOWN: u16 = 425;
-/// How long a request whose outcome is not known is begun again, in all.
+/// Total time for retrying a request whose outcome is unknown.
 const AGAIN_MAX: Duration = Duration::from_secs(10);
 
-/// Fields that hold a secret.
+/// Headers that contain secrets.
 const SECRETS: [HeaderName; 6] = [
     HeaderName::from_static(format::KEY_HEADER),
     HeaderName::from_static("x-vault-token"),
@@ -56,35 +56,36 @@ const SECRETS: [HeaderName; 6] = [
     HeaderName::from_static("x-vault-mfa"),
     HeaderName::from_static(present::FIELD),
 ];
-/// The caller's address, as the node that was asked saw it.
+/// The client's address, as seen by the forwarding node.
 pub(crate) const CLIENT: HeaderName = HeaderName::from_static("x-keyward-client");
-/// The id that the node which was asked gave the request.
+/// The request id that the forwarding node assigned.
 pub(crate) const REQUEST: HeaderName = HeaderName::from_static("x-keyward-request");
-/// Where the client sent a request with a proof of its key, which names that: the node that was asked knows its own names.
+/// The URL that the client used, which its DPoP proof names. Only the forwarding node knows its own host names.
 const ADDRESS: HeaderName = HeaderName::from_static("x-keyward-address");
-/// The verb that a client sent to a router, which asks: refusals are told in that API's words, and a proof names the verb.
+/// The method that the client sent to a router, if the request came from one. Errors then use that API's format, and a
+/// DPoP proof names this method.
 const VIA: HeaderName = HeaderName::from_static("x-keyward-via");
-/// The client certificate whose key the caller proved to the node that was asked.
+/// The client certificate whose key the client proved to the forwarding node.
 const CERTIFICATE: HeaderName = HeaderName::from_static("x-keyward-certificate");
-/// What a caller asks of a read: `stale` is answered at once from what this node has, if that is not too old.
+/// The requested read consistency. `stale` is served at once from local state, unless that is too old.
 const CONSISTENCY: HeaderName = HeaderName::from_static("x-keyward-consistency");
-/// How old it may be, in milliseconds.
+/// Maximum age of a stale read, in milliseconds.
 const AGE_MAX: HeaderName = HeaderName::from_static("x-keyward-max-age-ms");
-/// In the answer: how old it may be.
+/// Response header: an upper bound on the age of a stale read.
 const AGE: HeaderName = HeaderName::from_static("x-keyward-age-ms");
-/// How old it may be where the caller does not say.
+/// Default maximum age of a stale read.
 const AGE_MAX_DEFAULT_MS: u64 = 10_000;
 
-/// The request line as it came: a request that is passed on is written as it was read.
+/// The original request line, so that a request is forwarded exactly as received.
 #[derive(Debug)]
 pub(crate) struct Line {
-    /// The verb.
+    /// The HTTP method.
     pub(crate) method: Method,
     /// Path and query.
     pub(crate) uri: Uri,
 }
 
-/// Answers a request that came from a client, on whichever node is the right one.
+/// Handles a client's request, locally or by forwarding it.
 pub(crate) async fn settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> Response<Body> {
     let usage = worker.count_request(request);
     let mut response = match usage.filter(|usage| usage.refused) {
@@ -111,12 +112,12 @@ async fn try_settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> 
     }
     let begun = Instant::now();
     let mut until = begun + LEADER_WAIT;
-    // What it ends with if no node takes it.
+    // The error to return if no node accepts the request.
     let mut last = Elsewhere::NotLeader;
     let mut leadership = node.leadership();
     let mut told_to_lead = false;
     loop {
-        // The table of mounts may be another one by now.
+        // The mount table may have changed.
         let route = Route::find(worker, request);
         let needs_leader = told_to_lead || route.needs_leader();
         let seen = *leadership.borrow_and_update();
@@ -140,7 +141,7 @@ async fn try_settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> 
                 }
             }
         } else if let Some(age_ms) = match reach(worker, request, &route).await {
-            // The state here is far behind, for want of space or because it is slow: the leader's is not.
+            // Local state is far behind (out of space, or slow), so use the leader.
             Err(_) if !seen.leads => {
                 (told_to_lead, until) = (true, Instant::now() + LEADER_WAIT);
                 continue;
@@ -160,7 +161,7 @@ async fn try_settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> 
                     }
                     return Ok(response);
                 }
-                // It may have turned out to change something: a read that takes a use of its token.
+                // The request turned out to write, such as a read that consumes a token use.
                 Err(Elsewhere::NotLeader) if !needs_leader => {
                     told_to_lead = true;
                     continue;
@@ -170,12 +171,12 @@ async fn try_settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> 
             }
         }
         if last == Elsewhere::OutcomeUnknown {
-            // Whoever leads next knows it by its id: to ask there is better than to leave it open.
+            // The next leader recognizes the idempotency key, so retrying is better than reporting an unknown outcome.
             until = until.max((Instant::now() + LEADER_WAIT).min(begun + AGAIN_MAX));
         }
         let changed = leadership.wait_for(|now| *now != seen);
         let pause = until.min(Instant::now() + AGAIN_AFTER);
-        // A leader that cannot be reached may be back before anything changes here.
+        // An unreachable leader may recover without a leadership change.
         let looked_again = matches!(timeout_at(pause, changed).await, Ok(Ok(_))) || Instant::now() < until;
         if !looked_again {
             return Err(refusal_of(last));
@@ -183,13 +184,13 @@ async fn try_settle(worker: &Rc<Worker>, line: &Line, request: &Rc<Request>) -> 
     }
 }
 
-/// What a request ends with that is refused here: once its outcome is open, no refusal closes it.
+/// The error for a locally rejected request. Once an outcome is unknown, a later rejection does not resolve it.
 fn ending(last: Elsewhere, refusal: Refusal) -> Refusal {
     if last == Elsewhere::OutcomeUnknown { Refusal::OutcomeUnknown } else { refusal }
 }
 
-/// Whether a request whose outcome is not known may be asked for again: it changes nothing, or is found by its caller's id;
-/// and each time would not take a use of its token.
+/// Whether a request with an unknown outcome may be retried: it is read-only or has an idempotency key, and its token
+/// has no use limit.
 fn may_ask_again(worker: &Worker, request: &Request, route: &Route) -> bool {
     let session = || request.token().and_then(|token| worker.session(token).ok().flatten());
     (request.callers_id.is_some() || !route.changes) && session().is_some_and(|session| session.token.uses == 0)
@@ -202,8 +203,8 @@ fn refusal_of(elsewhere: Elsewhere) -> Refusal {
     }
 }
 
-/// Answers a request that the node `peer` passed on, with a status of ours if this one does not lead, that one is not a
-/// member, or the outcome is not known and it may be begun again.
+/// Handles a request forwarded by `peer`. Returns an internal status if this node is not the leader, `peer` is not a
+/// member, or the outcome is unknown and the request may be retried.
 pub(crate) async fn settle_passed_on(worker: &Rc<Worker>, peer: u64, request: &Rc<Request>) -> Answer {
     match try_settle_passed_on(worker, peer, request).await {
         Ok(answer) => answer,
@@ -220,25 +221,25 @@ async fn try_settle_passed_on(worker: &Rc<Worker>, peer: u64, request: &Rc<Reque
     {
         return Err(Elsewhere::NotLeader);
     }
-    // It may have joined, or been removed, a moment ago: the newest state says so.
+    // Check the latest state: the peer may have just joined or been removed.
     if !matches!(rows::node(worker.reader(), peer), Ok(Some(_))) {
         return Err(Elsewhere::NotLeader);
     }
     pep::enforce(worker, request).await
 }
 
-/// Waits until this node's state holds everything acknowledged before, and gives 0; or gives, to a caller who takes that,
-/// how many milliseconds it may be behind. `None` if nobody leads who could tell.
+/// Waits until local state includes every acknowledged write, and returns 0. If the client accepts stale reads, returns
+/// the state's maximum age in milliseconds instead. Returns `None` if there is no leader.
 async fn reach(worker: &Worker, request: &Request, route: &Route) -> Result<Option<u64>, Refusal> {
     let node = worker.app.barrier.node();
     if route.needs_leader() && pep::led_term(worker, route).is_some() {
-        // WHY: what it commits shows that this node leads, and costs no question of its own; the PEP asks it for the rest.
+        // Committing proves leadership without an extra round trip; the PEP confirms leadership in the remaining cases.
         return Ok(Some(0));
     }
     if !node.leads() && request.headers.get(&CONSISTENCY).is_some_and(|value| value == "stale") {
         let age_ms = node.age().map_or(u64::MAX, |age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)).max(1);
         let wanted = request.headers.get(&AGE_MAX).and_then(|value| value.to_str().ok()?.parse().ok());
-        // WHY: the caller's token is judged by the same old state, so it is not the caller who says how old that may be.
+        // The token is checked against the same stale state, so the server, not the client, caps the age.
         let most = worker.app.config.cluster.stale_max_s.saturating_mul(1000);
         if age_ms <= wanted.unwrap_or(AGE_MAX_DEFAULT_MS).min(most) {
             return Ok(Some(age_ms));
@@ -257,7 +258,7 @@ async fn reach(worker: &Worker, request: &Request, route: &Route) -> Result<Opti
     }
 }
 
-/// Has the leader answer a request.
+/// Forwards a request to the leader.
 async fn pass_on(
     worker: &Worker,
     leader: u64,
@@ -276,7 +277,7 @@ async fn pass_on(
     sent?.ok_or(Elsewhere::NotLeader)
 }
 
-/// Sends a request over a link and waits for the answer. `None` if who was taken for the leader says that it is not.
+/// Sends a request over a link and waits for the response. Returns `None` if the peer is not the leader.
 async fn try_send(
     worker: &Worker,
     mut sender: SendRequest<Body>,
@@ -289,7 +290,7 @@ async fn try_send(
     let response = match timeout(wait, sender.try_send_request(forwarded)).await {
         Ok(Ok(response)) => response,
         Ok(Err(mut error)) => {
-            tracing::debug!(error = %error.error(), "a request could not be passed on");
+            tracing::debug!(error = %error.error(), "failed to forward a request");
             let unsent = error.take_message().is_some();
             return Err(if unsent { Elsewhere::NotLeader } else { Elsewhere::OutcomeUnknown });
         }
@@ -302,14 +303,14 @@ async fn try_send(
     }
     let (parts, body) = response.into_parts();
     if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM || kind == format::MEDIA_TYPE) {
-        // It ends when the leader ends it, or the link.
+        // The stream lasts until the leader or the link closes it.
         return Ok(Some(Response::from_parts(parts, Body::stream(Box::pin(body.map_err(BoxError::from))))));
     }
     let body = timeout(ANSWER_WAIT, body.collect()).await.ok().and_then(Result::ok).ok_or(Elsewhere::OutcomeUnknown)?;
     Ok(Some(Response::from_parts(parts, Body::new(body.to_bytes()))))
 }
 
-/// The request as it goes over the link.
+/// Builds the request to forward.
 fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Body>> {
     let mut headers = request.headers.clone();
     for hop in [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::TE, header::TRAILER] {
@@ -320,8 +321,8 @@ fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Body>> {
     headers.remove(header::HOST);
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::EXPECT);
-    // WHY: a link keeps a table of header fields, on both sides. Secrets stay out of it; and what is in it has memory of its
-    // own, or it would keep that of a secret beside it.
+    // Both ends of a link cache headers in an HPACK table. Secrets must stay out of it. Values are copied so that a
+    // cached one does not pin a buffer that also holds a secret.
     for (name, value) in &mut headers {
         let mut own = HeaderValue::from_bytes(value.as_bytes()).ok()?;
         own.set_sensitive(SECRETS.contains(name));
@@ -350,33 +351,33 @@ fn rewritten(line: &Line, request: &Request) -> Option<HttpRequest<Body>> {
     Some(forwarded)
 }
 
-/// Takes our fields out of a request that came over a link: who called, and the request's id.
+/// Removes and returns the client address and request id of a forwarded request.
 pub(crate) fn origin(headers: &mut HeaderMap) -> Option<(IpAddr, Id)> {
     let client = headers.remove(CLIENT)?.to_str().ok()?.parse().ok()?;
     let id = Id::from_uuid(headers.remove(REQUEST)?.to_str().ok()?)?;
     Some((client, id))
 }
 
-/// What a request that came over a link shows of its sender.
+/// The sender's proof-of-possession evidence in a forwarded request.
 pub(crate) fn evidence(method: &Method, headers: &mut HeaderMap) -> Option<Rc<Evidence>> {
     let address = headers.remove(ADDRESS);
     Evidence::find(method, headers, || Url::parse(address?.to_str().ok()?))
 }
 
-/// The client certificate of a request that came over a link.
+/// The client certificate of a forwarded request.
 pub(crate) fn certificate(worker: &Worker, headers: &mut HeaderMap) -> Option<Rc<ClientCertificate>> {
     let field = headers.remove(CERTIFICATE)?;
-    // A member of an older release would pass on this field as a client wrote it.
+    // A member on an older release would forward this header as the client wrote it.
     worker.tables().ok().filter(|tables| tables.format >= client::FORMAT)?;
     ClientCertificate::decode(field.to_str().ok()?).map(Rc::new)
 }
 
-/// The verb that a client sent to a router at the other node, if one asks.
+/// The method that the client sent to a router on the forwarding node, if any.
 pub(crate) fn via(headers: &mut HeaderMap) -> Option<Method> {
     Method::from_bytes(headers.remove(VIA)?.as_bytes()).ok()
 }
 
-/// Takes them out of a request that came from a client: they say nothing there.
+/// Removes the internal headers from a client's request, where they cannot be trusted.
 pub(crate) fn strip(headers: &mut HeaderMap) {
     headers.remove(CLIENT);
     headers.remove(REQUEST);
@@ -391,7 +392,7 @@ mod tests {
     use crate::testing::{on_a_node, request};
 
     #[test]
-    fn secrets_stay_out_of_a_links_table() {
+    fn secret_headers_are_marked_sensitive() {
         on_a_node(async |worker, _| {
             let mut asked = request(worker, "root", "GET", "secret/data/s", "");
             asked.headers.append("x-vault-token", HeaderValue::from_static("other"));
@@ -409,12 +410,12 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_light() {
+    fn request_future_is_small() {
         on_a_node(async |worker, _| {
             let asked = Rc::new(request(worker, "root", "GET", "secret/data/s", ""));
             let line = Line { method: Method::GET, uri: Uri::from_static("/v1/secret/data/s") };
             let bytes = size_of_val(&settle(worker, &line, &asked));
-            assert!(bytes <= 7 << 9, "{bytes} bytes move with each request: box what is rare");
+            assert!(bytes <= 7 << 9, "{bytes} bytes move with each request: box the rare paths");
         });
     }
 }

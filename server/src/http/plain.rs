@@ -1,4 +1,4 @@
-//! Plain HTTP at a port for TLS: whoever forgot the `s` of `https` is told so, in the words that clients of Go's servers know.
+//! Rejects plain HTTP on a TLS port, with the same message as Go's HTTP server.
 
 use std::io;
 
@@ -9,17 +9,17 @@ const ANSWER: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n\
                         Client sent an HTTP request to an HTTPS server.\n";
 
-/// Bytes of a request that are read after the answer. WHY: a connection that is closed with something unread is reset, and the
-/// client may never see the answer.
+/// Maximum request bytes drained after the response. Closing a connection with unread data resets it, and the client
+/// may never see the response.
 const REST_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether a connection begins as a request does: with the letters of a verb. TLS begins with a control byte.
+/// Whether a connection starts with the first letter of an HTTP method. TLS starts with a control byte.
 pub(super) async fn is_spoken(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     Ok(stream.peek(&mut first).await? == 1 && first[0].is_ascii_uppercase())
 }
 
-/// Answers with 400, and waits until the client has done with the connection.
+/// Responds with 400 and waits for the client to close the connection.
 pub(super) async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
     stream.write_all(ANSWER).await?;
     stream.shutdown().await?;

@@ -1,4 +1,4 @@
-//! What a client learns of its [rate-limit quota](keyward_core::tables::quotas).
+//! Responses and headers for [rate-limit quotas](keyward_core::tables::quotas).
 
 use http::HeaderMap;
 use keyward_core::error::Refusal;
@@ -9,7 +9,7 @@ use keyward_core::tables::quotas::Usage;
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
-/// The answer to a request that is over its quota.
+/// The response to a request that exceeds its quota.
 pub(super) async fn refuse(worker: &Worker, request: &Request, usage: Usage) -> Answer {
     let refusal = Refusal::TooMany(usage.reset_s.into());
     let answer = if usage.audit {
@@ -24,7 +24,7 @@ pub(super) async fn refuse(worker: &Worker, request: &Request, usage: Usage) -> 
     Answer { retry_after_s: answer.retry_after_s, ..Answer::bare(429, &json!({ "errors": [text] })) }
 }
 
-/// Adds the numbers of the quota to an answer.
+/// Adds the `x-ratelimit-*` headers to a response.
 pub(super) fn describe(usage: Usage, headers: &mut HeaderMap) {
     headers.insert("x-ratelimit-limit", usage.limit.into());
     headers.insert("x-ratelimit-remaining", usage.remaining.into());

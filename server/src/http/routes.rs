@@ -1,4 +1,4 @@
-//! Calls the routers of the APIs beside `/v1`, and does what they ask.
+//! Runs the routers of the APIs outside `/v1`, and executes the `/v1` subrequests that their handlers make.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -17,15 +17,15 @@ use tower_service::Service as _;
 
 use crate::http::forward::{self, Line};
 
-/// Has a router answer a request, which was read within the limits of all.
+/// Handles a request with a router. The request was already read within the global limits.
 pub(super) async fn settle(worker: &Rc<Worker>, router: &Router, line: &Line, request: &Request) -> Response<Body> {
-    // Whatever the router expects of a body, it is one that all readers understand alike.
+    // Whatever the router expects, the body must be one that all parsers interpret alike.
     if let Err(refusal) = request.parameters() {
         return refuse(worker, request, refusal).await;
     }
     let (door, mut asked) = Door::new();
     let mut http = HttpRequest::new(RouterBody::from(request.body.clone()));
-    // The length of the body is told to who asks for the head alone, so there has to be one.
+    // A HEAD response reports the body's length, so the body must be generated.
     *http.method_mut() = if request.head { Method::GET } else { line.method.clone() };
     *http.uri_mut() = bare(&line.uri);
     http.headers_mut().clone_from(&request.headers);
@@ -40,7 +40,7 @@ pub(super) async fn settle(worker: &Rc<Worker>, router: &Router, line: &Line, re
                 let answered = answer(worker, request, &line.method, ask, std::mem::take(&mut is_first)).await;
                 let (parts, body) = answered.into_parts();
                 let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
-                // A handler that gave up wants no answer.
+                // The handler may have stopped waiting.
                 drop(to.send(Answered { status: parts.status, headers: parts.headers, body }));
             }
             Ok(response) = &mut routed => break response,
@@ -70,15 +70,15 @@ pub(super) async fn settle(worker: &Rc<Worker>, router: &Router, line: &Line, re
     }
 }
 
-/// Without a slash at the end of the path, which means nothing here.
+/// Strips trailing slashes, which are insignificant here.
 fn bare(uri: &Uri) -> Uri {
     let path = uri.path().trim_end_matches('/');
     let bare = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     bare.parse().unwrap_or_else(|_| uri.clone())
 }
 
-/// Asks the enforcement point what a handler asks, as the caller of `request`, who sent the verb `via`. The first question has the
-/// id of the request.
+/// Runs a handler's subrequest through the enforcement point, as the caller of `request`, whose method was `via`. The
+/// first subrequest reuses the request's id.
 async fn answer(worker: &Rc<Worker>, request: &Request, via: &Method, ask: Ask, is_first: bool) -> Response<Body> {
     if let Some(uri) = &ask.about {
         match names_a_mount(worker, uri).await {
@@ -93,7 +93,8 @@ async fn answer(worker: &Rc<Worker>, request: &Request, via: &Method, ask: Ask, 
     }
 }
 
-/// Whether a URI names a mount by its scheme. The path below `/v1` has no scheme, so the enforcement point cannot tell.
+/// Whether a URI's mount exists and has its scheme. `/v1` paths have no scheme, so the enforcement point cannot check
+/// this.
 async fn names_a_mount(worker: &Worker, uri: &SecretUri) -> Result<bool, Refusal> {
     let is_known = || {
         let (tables, scheme) = (worker.tables()?, uri.scheme());
@@ -110,7 +111,7 @@ async fn names_a_mount(worker: &Worker, uri: &SecretUri) -> Result<bool, Refusal
     is_known()
 }
 
-/// What a handler asks, as a request.
+/// Converts a handler's subrequest to a `/v1` request.
 fn translated(
     worker: &Worker,
     request: &Request,
@@ -118,11 +119,11 @@ fn translated(
     ask: Ask,
     is_first: bool,
 ) -> Result<(Line, Request), Refusal> {
-    let wrong = |_| Refusal::internal("a router asks for what is no request");
+    let wrong = |_| Refusal::internal("a router made an invalid subrequest");
     let uri = format!("/v1/{}", ask.target).parse().map_err(wrong)?;
     let head = Head::read(&ask.method, &uri).map_err(|early| match early {
         Early::Refused(refusal) => refusal,
-        // A name that is no path.
+        // The name is not a valid path.
         _ => Refusal::Absent,
     })?;
     let mut headers = request.headers.clone();

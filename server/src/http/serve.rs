@@ -1,7 +1,7 @@
-//! Serving: one single-threaded runtime per worker, all listening on the same port (`SO_REUSEPORT`).
+//! The HTTP server: one single-threaded runtime per worker, all listening on the same port (`SO_REUSEPORT`).
 //!
-//! A connection stays on its worker, so nothing of a request crosses threads: reader, audit buffer and session caches
-//! are the worker's own.
+//! A connection stays on its worker, so requests do not cross threads. Each worker has its own reader, audit buffer and
+//! session caches.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -52,41 +52,41 @@ use crate::http::forward::{self, Line};
 use crate::http::routes;
 use crate::http::waiting::RequestTimer;
 
-/// Time for a TLS handshake.
+/// Timeout for a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause after a connection could not be accepted: there is no event for a descriptor that becomes free.
+/// Delay after a failed accept. There is no event for a file descriptor becoming free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Connections that may wait to be accepted, per worker.
 const BACKLOG: i32 = 1024;
-/// Time for requests under way to end when the server stops.
+/// Time for in-flight requests to finish at shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Requests at once on one link from another node.
+/// Maximum concurrent requests on one link from another node.
 const PASSED_ON_MAX: u32 = 1024;
-/// Time between looks whether the node at the other end of a link is still a member.
+/// Interval for checking that a link's peer is still a member.
 const MEMBERSHIP_LOOK: Duration = Duration::from_secs(5);
-/// Header fields of a request.
+/// Maximum headers per request.
 const HEADER_FIELDS_MAX: usize = 64;
 
-/// What all workers need for serving.
+/// The state that a worker needs to serve requests.
 #[derive(Debug, Clone)]
 pub struct Serving {
     /// The application.
     pub app: Arc<App>,
     /// TLS, or `None` for plain HTTP.
     pub tls: Option<Acceptor>,
-    /// Whether this worker also runs the server's own jobs. One does.
+    /// Whether this worker also runs the background jobs. Exactly one does.
     pub runs_jobs: bool,
     /// Turns true when the server stops.
     pub stop: watch::Receiver<bool>,
 }
 
-/// One listening socket for each worker; they share the port, and where `address` has none they get one.
+/// Binds one listening socket per worker, all on the same port. Port 0 picks a free one.
 ///
 /// # Errors
-/// The address is in use or not this machine's.
+/// The address is in use or not local.
 pub fn bind(address: SocketAddr, workers: usize) -> io::Result<Vec<std::net::TcpListener>> {
-    // WHY: the port is shared only once the first worker listens. A second server at the same address would get a part of the
-    // first one's connections, and neither would say so; as it is, it cannot listen, however close they start.
+    // Enable port sharing only once the first socket is listening. Otherwise a second server on the same address would
+    // silently get some of the connections. This way it fails to bind, even if both start at the same time.
     let first = listening(address, false)?;
     first.set_reuse_port(true)?;
     let first = std::net::TcpListener::from(first);
@@ -108,10 +108,10 @@ fn listening(address: SocketAddr, shared: bool) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Serves on the current thread until told to stop, then lets requests under way finish.
+/// Serves on the current thread until stopped, then lets in-flight requests finish.
 ///
 /// # Errors
-/// The runtime cannot be made, the socket not registered, or the state database not opened.
+/// Creating the runtime, registering the socket or opening the state database fails.
 pub fn run(serving: &Serving, listener: std::net::TcpListener) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
     let worker = Worker::shared(Arc::clone(&serving.app)).map_err(io::Error::other)?;
@@ -182,16 +182,16 @@ async fn accept(serving: Serving, worker: Rc<Worker>, listener: std::net::TcpLis
     Ok(())
 }
 
-/// One handshake. Who speaks plain HTTP is told that it is the wrong port for that.
+/// Performs a TLS handshake, or rejects a plain HTTP client with an explanation.
 async fn secured(acceptor: &Acceptor, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     if plain::is_spoken(&stream).await? {
         plain::turn_away(&mut stream).await?;
-        return Err(io::Error::other("plain HTTP came"));
+        return Err(io::Error::other("received plain HTTP"));
     }
     acceptor.accept(stream).await
 }
 
-/// Somebody who came through the node port.
+/// Serves an inbound connection on the node port.
 async fn visit(worker: Rc<Worker>, knock: Knock, watcher: Watcher) {
     let Some(trust) = worker.app.cluster.trust() else { return };
     match knock.admit(&trust, &worker.app.cluster.seats).await {
@@ -202,7 +202,7 @@ async fn visit(worker: Rc<Worker>, knock: Knock, watcher: Watcher) {
     }
 }
 
-/// Requests that another node passes on to this one, which leads.
+/// Serves the requests that another node forwards to this one as leader.
 async fn passed_on(worker: Rc<Worker>, connection: MemberConnection, watcher: Watcher) {
     let MemberConnection { peer, stream, seat, .. } = connection;
     let head_bytes_max = worker.app.config.limits.header_bytes_max.saturating_add(CHAIN_BYTES_MAX);
@@ -224,7 +224,7 @@ async fn passed_on(worker: Rc<Worker>, connection: MemberConnection, watcher: Wa
         }
     };
     tokio::select! {
-        () = removed => tracing::debug!("a link from a node that was removed was closed"),
+        () = removed => tracing::debug!("closed the link from a removed node"),
         served = watcher.watch(builder.serve_connection(TokioIo::new(stream), service)) => {
             drop(served.inspect_err(|error| tracing::debug!(error = %error, "a link from another node ended")));
         }
@@ -232,14 +232,15 @@ async fn passed_on(worker: Rc<Worker>, connection: MemberConnection, watcher: Wa
     drop(seat);
 }
 
-/// One request that another node passed on. It saw to the limits; who calls stands in its own fields.
+/// Handles one forwarded request. The forwarding node has applied the limits, and identifies the client in internal
+/// headers.
 async fn handle_passed_on(worker: &Rc<Worker>, peer: u64, mut request: HttpRequest<Incoming>) -> Response<Body> {
     if let Some(call) = Registry::of(&worker.app).calls.iter().find(|call| call.path == request.uri().path()) {
         return answer_call(worker, peer, call, request.into_body()).await;
     }
     let head = request.method() == Method::HEAD;
     let Some((source, id)) = forward::origin(request.headers_mut()) else {
-        tracing::warn!(peer, "a request was passed on, and not as members do it");
+        tracing::warn!(peer, "forwarded request lacks valid forwarding headers");
         return Answer::empty(node_call::NOT_LEADER).into_response(Id::ZERO, head);
     };
     worker.app.traffic.taken.note();
@@ -261,12 +262,12 @@ async fn handle_passed_on(worker: &Rc<Worker>, peer: u64, mut request: HttpReque
         Err(Early::Refused(refusal)) => {
             refuse(&pep::turn_away(worker, id, source, face, refusal).await, id, face, head)
         }
-        // Whoever passed it on would have turned it away.
+        // The forwarding node would have rejected this.
         Err(_) => refuse(&Refusal::MalformedSilent, id, face, head),
     }
 }
 
-/// A call that another node makes to this one.
+/// Handles an internal call from another node.
 async fn answer_call(worker: &Worker, peer: u64, call: &NodeCall, body: Incoming) -> Response<Body> {
     let told = match Limited::new(body, node_call::BYTES_MAX).collect().await {
         Ok(body) => (call.answer)(worker, peer, body.to_bytes()).await,
@@ -289,7 +290,7 @@ async fn connection<S>(
 {
     let limits = &worker.app.config.limits;
     let header_timeout = Duration::from_secs(limits.header_timeout_s);
-    // The version is agreed before: waiting for the first bytes to tell it would be a wait without a limit.
+    // Use the negotiated version: detecting it from the first bytes would wait without a timeout.
     let mut builder = match version {
         Version::HTTP_2 => auto::Builder::new(LocalExecutor).http2_only(),
         _ => auto::Builder::new(LocalExecutor).http1_only(),
@@ -319,12 +320,13 @@ async fn connection<S>(
     let stream = TokioIo::new(timer.listen_to(stream));
     let mut served = pin!(watcher.watch(builder.serve_connection(stream, service).into_owned()));
     let ended = if version == Version::HTTP_2 {
-        // The library has no limit for this there: who answers pings could keep a seat without ever asking anything.
+        // hyper has no such timeout for HTTP/2: a client that answers pings could hold a connection slot without ever
+        // sending a request.
         tokio::select! {
             ended = &mut served => ended,
             asked = tokio::time::timeout(header_timeout, first.notified()) => match asked {
                 Ok(()) => served.await,
-                Err(_) => return tracing::debug!("a connection ended: no request came in time"),
+                Err(_) => return tracing::debug!("a connection ended: timed out waiting for a request"),
             },
         }
     } else {
@@ -335,9 +337,9 @@ async fn connection<S>(
     }
 }
 
-/// A request without a body, with target and header values in memory of their own. WHY: as they come they are parts of the
-/// connection's read buffer, and while one of them is held the library makes another buffer to see whether the client hangs
-/// up: 8 KiB for each request, wiped afterwards. One with a body is left alone: the body is a part of the buffer, too.
+/// Copies the target and header values of a bodyless request out of the connection's read buffer. While that buffer is
+/// referenced, hyper allocates another to detect a disconnect: 8 KiB per request, wiped afterwards. Requests with a
+/// body are left alone, because the body references the buffer too.
 fn detached<B: hyper::body::Body>(mut request: HttpRequest<B>) -> HttpRequest<B> {
     if !request.body().is_end_stream() {
         return request;
@@ -361,7 +363,7 @@ fn detached<B: hyper::body::Body>(mut request: HttpRequest<B>) -> HttpRequest<B>
     request
 }
 
-/// One HTTP exchange.
+/// Handles one client request.
 async fn handle(
     worker: Rc<Worker>,
     request: HttpRequest<Incoming>,
@@ -386,7 +388,8 @@ async fn handle(
     let line = Line { method: request.method().clone(), uri: request.uri().clone() };
     let address = || sender::address(&worker.app, request.uri(), request.headers());
     let evidence = Evidence::find(request.method(), request.headers(), address);
-    // Before it is read and worked on: who waits for an outcome makes no room.
+    // Do this before reading and handling the request, so that an authenticated client waiting for a result is not
+    // evicted.
     let is_known = seat.keep_if(|| has_token(worker, request.headers(), source));
     let head_of = if router.is_some() { Head::routed } else { Head::read };
     let mut response = match read(worker, request, id, source, is_known, head_of).await {
@@ -423,21 +426,21 @@ async fn handle(
     response
 }
 
-/// Whether there is a token among `headers` that is valid for `source`.
+/// Whether `headers` contain a token that is valid for `source`.
 fn has_token(worker: &Worker, headers: &HeaderMap, source: IpAddr) -> bool {
     let session = request::token(headers).and_then(|token| worker.session(token).ok().flatten());
     session.is_some_and(|session| session.token.admits(source))
 }
 
-/// Bytes of the request line and the header fields, as HTTP/1.1 writes them. The library stops reading at the limit only
-/// between two reads, so that what it takes depends on how the bytes arrive; this is exact.
+/// The exact size of the request line and headers in HTTP/1.1 form. hyper checks its limit only between reads, so what
+/// it accepts depends on how the bytes arrive.
 fn head_bytes(request: &HttpRequest<Incoming>) -> usize {
     let target = request.uri().path_and_query().map_or(1, |target| target.as_str().len());
     let fields = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 4);
     request.method().as_str().len() + target + 12 + fields.sum::<usize>()
 }
 
-/// As the library answers by itself: 431 without a body, and the connection ends.
+/// The same response as hyper's own: 431 without a body, closing the connection.
 fn head_too_large() -> Response<Body> {
     let mut response = Response::new(Body::default());
     *response.status_mut() = http::StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
@@ -445,10 +448,10 @@ fn head_too_large() -> Response<Body> {
     response
 }
 
-/// Reads method and target.
+/// Parses the method and target.
 type ReadHead = fn(&Method, &Uri) -> Result<Head, Early>;
 
-/// Reads head and body, within the limits. `is_known` tells whether a valid token was shown.
+/// Reads head and body within the limits. `is_authenticated` says whether the request has a valid token.
 async fn read(
     worker: &Worker,
     request: HttpRequest<Incoming>,
@@ -483,7 +486,8 @@ async fn read(
     Ok(head.with_body(id, worker.app.barrier.now(), parts.headers, body, source)?.in_room(room))
 }
 
-/// A body of at most `bytes_max`, which takes room as it arrives: what a client only announces holds up nobody.
+/// Reads a body of at most `bytes_max`. Memory is reserved as data arrives, so a declared length alone blocks no other
+/// request.
 async fn collect(mut body: Incoming, bytes_max: usize, gate: &Gate, room: &mut Room) -> Result<Bytes, Refusal> {
     let mut whole = BytesMut::new();
     while let Some(frame) = body.frame().await {
@@ -495,7 +499,7 @@ async fn collect(mut body: Incoming, bytes_max: usize, gate: &Gate, room: &mut R
         }
         if !room.grow_to(bytes) {
             gate.refused.bodies.note();
-            return Err(Refusal::Unavailable("too many request bodies are under way; try again".into()));
+            return Err(Refusal::Unavailable("too many request bodies are in flight; try again".into()));
         }
         whole.extend_from_slice(&piece);
     }
@@ -525,7 +529,7 @@ fn redirect(location: String, id: Id, method: &Method) -> Response<Body> {
     response
 }
 
-/// As Go's HTTP server answers to what is no request.
+/// The response of Go's HTTP server to a malformed request.
 fn broken(head: bool) -> Response<Body> {
     let page = Form::Text("text/plain; charset=utf-8", b"400 Bad Request".to_vec());
     let mut response = Answer::new(400, page).into_response(Id::ZERO, head);
@@ -555,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn of_servers_that_start_at_once_one_gets_the_port() {
+    fn only_one_concurrently_starting_server_gets_the_port() {
         let address = bind("127.0.0.1:0".parse().unwrap(), 1).unwrap()[0].local_addr().unwrap();
         let start = Barrier::new(4);
         for _ in 0..200 {
@@ -574,7 +578,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn plain_http_at_a_port_for_tls_is_told_so() {
+    async fn plain_http_on_tls_port_gets_400() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let folder = tempfile::tempdir().unwrap();
         let acceptor =
@@ -596,7 +600,7 @@ mod tests {
     }
 
     #[test]
-    fn a_detached_request_says_the_same_and_leaves_its_buffer_alone() {
+    fn detached_request_is_equal_and_releases_the_buffer() {
         for target in ["/v1/secret/data/a%2Fb?version=2", "/", "http://host:1/v1/x?list=true", "*"] {
             let mut buffer = BytesMut::with_capacity(1024);
             let mut part = |text: &str| {
@@ -615,7 +619,7 @@ mod tests {
             let request = detached(request);
             assert_eq!((request.uri().to_string(), request.headers()), (uri, &headers));
             drop(headers);
-            // A whole address is rare enough to be left as it is.
+            // Absolute-form targets are rare, so they are not copied.
             assert_eq!(buffer.try_reclaim(1024), !target.contains("host"), "{target}");
         }
     }

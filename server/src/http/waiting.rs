@@ -1,11 +1,11 @@
-//! The time that a client has for its next request, without a timer for each request.
+//! Header and idle timeouts for a connection, without a runtime timer per request.
 //!
-//! The HTTP library makes a sleep whenever it begins to wait for a request, and drops it when the request is there. One of
-//! the runtime's costs a lock, and a system call to wake the very thread that makes it. Here a sleep is a moment that is
-//! compared with the clock when the connection is polled, and one real timer for each connection sees to it that it is.
+//! hyper creates a sleep whenever it starts waiting for a request, and drops it when the request arrives. A tokio sleep
+//! costs a lock, and a system call to wake the thread that created it. Here a sleep is just a deadline, compared with
+//! the clock when the connection is polled; one real timer per connection guarantees that poll.
 //!
-//! The library has one time for both, the wait for a next request and that for its head. Here they are two: a connection may
-//! be idle for as long as clients and load balancers keep theirs, and a head that has begun has to come to its end soon.
+//! hyper uses one timeout for both idle time and reading the head. Here they are separate: a connection may idle as
+//! long as clients and load balancers keep theirs open, but a head must finish soon after it starts.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -18,28 +18,28 @@ use std::time::{Duration, Instant};
 use hyper::rt::{Sleep, Timer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// No request is waited for.
+/// The deadline when no request is awaited.
 const NEVER: u64 = u64::MAX;
 
-/// The timer of one connection, for the library. Clones are the same one.
+/// One connection's timer for hyper. Clones share state.
 #[derive(Clone, Debug)]
 pub(super) struct RequestTimer {
-    /// Time for a head, from its first byte on; for the first one from the beginning on.
+    /// Timeout for a request head, from its first byte (for the first request, from the connection's start).
     head: Duration,
-    /// Time until the next request begins.
+    /// Idle timeout between requests.
     idle: Duration,
     shared: Arc<Shared>,
 }
 
-/// What a connection's timer, its wait and its stream know of each other.
+/// State shared by a connection's timer, sleep and stream.
 #[derive(Debug)]
 struct Shared {
     start: Instant,
-    /// When the wait for a request ends, in nanoseconds after `start`.
+    /// The current deadline, in nanoseconds after `start`.
     due: AtomicU64,
     /// Whether a wait has begun before.
     has_waited: AtomicBool,
-    /// Whether something came since the last wait began.
+    /// Whether data has arrived since the last wait began.
     has_heard: AtomicBool,
 }
 
@@ -52,21 +52,21 @@ impl Shared {
 /// The wait for one request.
 struct Wait {
     until: Instant,
-    /// The same as it stands in `due`, for as long as no other wait does.
+    /// `until` as stored in `due`, unless a later wait has replaced it.
     after: u64,
-    /// Of an idle connection: the time that the request has once it begins.
+    /// For an idle connection, the head timeout to apply once data arrives.
     head: Option<Duration>,
     shared: Arc<Shared>,
 }
 
-/// The stream of a connection, which tells its timer that something came.
+/// A stream that notifies its timer when data arrives.
 pub(super) struct Heard<S> {
     stream: S,
     shared: Arc<Shared>,
 }
 
 impl RequestTimer {
-    /// The timer of a connection that begins now.
+    /// Creates the timer for a new connection.
     pub(super) fn new(head: Duration, idle: Duration) -> Self {
         let shared = Shared {
             start: Instant::now(),
@@ -77,12 +77,12 @@ impl RequestTimer {
         Self { head, idle, shared: Arc::new(shared) }
     }
 
-    /// The stream of the connection, to be read through this.
+    /// Wraps the connection's stream so that the timer observes reads.
     pub(super) fn listen_to<S>(&self, stream: S) -> Heard<S> {
         Heard { stream, shared: Arc::clone(&self.shared) }
     }
 
-    /// Runs a connection that has this timer, and polls it when a wait is over.
+    /// Drives a connection that uses this timer, polling it when a deadline passes.
     pub(super) async fn run<T>(&self, connection: impl Future<Output = T>) -> T {
         let shortest = self.head.min(self.idle);
         let (mut connection, mut alarm) = (pin!(connection), pin!(tokio::time::sleep(shortest)));
@@ -95,7 +95,7 @@ impl RequestTimer {
                     return Poll::Pending;
                 }
                 let now = Instant::now();
-                // No wait that begins after this, and none that gets shorter, ends before that.
+                // No later or shortened wait can end before this.
                 let next = self.due().filter(|due| *due > now).map_or(now + shortest, |due| due.min(now + shortest));
                 alarm.as_mut().reset(next.into());
             }
@@ -114,7 +114,7 @@ impl Timer for RequestTimer {
         self.sleep_until(Instant::now() + duration)
     }
 
-    /// The library's deadline is that of a head which begins now.
+    /// hyper's `deadline` assumes that the head starts now.
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
         let shared = Arc::clone(&self.shared);
         let is_idle = shared.has_waited.swap(true, Ordering::Relaxed);
@@ -129,7 +129,7 @@ impl Timer for RequestTimer {
 impl Future for Wait {
     type Output = ();
 
-    /// Called while the head is not whole.
+    /// Called while the head is incomplete.
     fn poll(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
         let now = Instant::now();
         if let Some(head) = self.head
@@ -196,13 +196,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_wait_ends_when_it_is_over_and_one_that_was_given_up_never() {
+    async fn wait_ends_at_its_deadline_unless_dropped() {
         let timer = RequestTimer::new(Duration::from_millis(40), Duration::from_millis(40));
         let wait = |millis| timer.sleep(Duration::from_millis(millis));
         let began = Moment::now();
         let connection = async {
             for _ in 0..3 {
-                drop(wait(40)); // the request came
+                drop(wait(40)); // the request arrived
                 sleep(Duration::from_millis(25)).await;
             }
             wait(60).await;
@@ -221,7 +221,7 @@ mod tests {
             let timer = RequestTimer::new(head, idle);
             let (mut client, server) = tokio::io::duplex(64);
             let mut server = timer.listen_to(server);
-            drop(timer.sleep(head)); // the first request came
+            drop(timer.sleep(head)); // the first request arrived
             let start = Moment::now();
             let connection = async {
                 let mut next = timer.sleep(head);

@@ -1,4 +1,4 @@
-//! `copy` and `move`. The caller sees no value.
+//! The `copy` and `move` operations. Values are never returned to the caller.
 
 use std::cell::RefCell;
 
@@ -24,10 +24,10 @@ use keyward_secrets::store::History;
 use keyward_secrets::store::SecretStore;
 
 impl<'a> AuthorizedCopy<'a> {
-    /// Copies or moves a secret, with its records.
+    /// Copies or moves a secret and writes the audit records.
     ///
     /// # Errors
-    /// The source cannot be read, or the destination is not as expected.
+    /// The source cannot be read, or the destination is not in the expected state.
     pub(super) async fn run(&self) -> Result<Done, Failed> {
         let (from_here, to_here) = (self.read.mount().is_local(), self.write.mount().is_local());
         let copied = if from_here && to_here {
@@ -58,10 +58,10 @@ impl<'a> AuthorizedCopy<'a> {
         }
     }
 
-    /// The same as part of a command, if this server stores both secrets.
+    /// Adds the copy or move to `draft`. Both secrets must be local.
     ///
     /// # Errors
-    /// As [`AuthorizedCopy::run`].
+    /// See [`AuthorizedCopy::run`].
     pub(super) fn within(&self, draft: &mut Draft<'_>) -> Result<Done, Refusal> {
         let versions = SecretStore::take_versions(draft, &self.read, self.metadata.as_ref(), self.copy.all)?;
         let numbers = SecretStore::apply(draft, &self.authorize_write(versions)?)?.versions;
@@ -71,12 +71,12 @@ impl<'a> AuthorizedCopy<'a> {
         Ok(self.done(&numbers))
     }
 
-    /// The records of the acts on the source.
+    /// The audit contexts of the actions on the source.
     pub(super) fn records(&self) -> impl Iterator<Item = &'a RefCell<Facts>> {
         self.read_records().chain(self.delete.as_ref().map(Authorization::facts))
     }
 
-    /// Whether a parameter rule of the destination looks at the values.
+    /// Whether a parameter rule on the destination inspects the values.
     pub(super) fn has_parameter_rules(&self) -> Result<bool, Refusal> {
         let Some(authorizer) = self.write.authorizer() else { return Ok(false) };
         let path = format!("{}data/{}", self.write.mount().path, self.write.path());
@@ -93,7 +93,7 @@ impl<'a> AuthorizedCopy<'a> {
         self.write.reauthorize(Change::AddVersions(Box::new(Versions { labels, cas, ..versions })))
     }
 
-    /// Lets the command of the write carry other records, too.
+    /// Adds further audit records to the write's command.
     fn carry(&self, draft: &mut Draft<'_>, others: impl Iterator<Item = &'a RefCell<Facts>>) -> Result<(), Refusal> {
         for other in others {
             let other = other.borrow().clone();
@@ -107,7 +107,7 @@ impl<'a> AuthorizedCopy<'a> {
         if self.copy.all { json!({ "version": version, "versions": numbers }) } else { json!({ "version": version }) }
     }
 
-    /// From an external store to this server.
+    /// Copies from an external store to this server.
     async fn import(&self) -> Result<Done, Failed> {
         let versions = SecretStore::fetch_versions(&self.read, self.metadata.as_ref(), self.copy.all).await;
         let write = self.authorize_write(record_failure(&self.read, versions).await?);
@@ -120,12 +120,12 @@ impl<'a> AuthorizedCopy<'a> {
         Ok(self.done(&written(write.worker(), write.facts(), None, put).await?))
     }
 
-    /// To an external store: one write for each version, so only one value is in memory at a time. The newest version is the
-    /// current one there, so pending ones are left out.
+    /// Copies to an external store, with one write per version so that only one value is in memory at a time. The
+    /// newest version becomes current there, so pending versions are skipped.
     async fn export(&self) -> Result<Done, Failed> {
         let (history, last, earlier) = record_failure(&self.read, self.source().await).await?;
         self.check_values(&earlier, &last).await?;
-        // No value leaves before the reads are recorded.
+        // The reads must be audited before any value is sent.
         self.read.record(Ok(())).await?;
         if let Some(metadata) = &self.metadata {
             metadata.record(Ok(())).await?;
@@ -147,7 +147,7 @@ impl<'a> AuthorizedCopy<'a> {
                     numbers.extend(version);
                     expected = version;
                 }
-                // A copy that was interrupted continues.
+                // Resume an interrupted copy.
                 Err(refusal) if numbers.is_empty() && expected == Some(0) && is_cas_mismatch(&refusal) => {
                     next = self.copied_before(&earlier).await;
                     if next == 0 {
@@ -167,7 +167,7 @@ impl<'a> AuthorizedCopy<'a> {
         Ok(self.done(&numbers))
     }
 
-    /// The history of the source, the value that is written last, and the authorizations for the versions before it.
+    /// Returns the source's history, the value to write last, and authorizations for the earlier versions.
     async fn source(&self) -> Result<(History, SecretBytes, Vec<Authorization<'a, Read>>), Refusal> {
         let history = match &self.metadata {
             Some(metadata) => SecretStore::history(metadata).await?,
@@ -180,7 +180,8 @@ impl<'a> AuthorizedCopy<'a> {
         Ok((history, last.data, earlier))
     }
 
-    /// Shows each value to the parameter rules before the first is sent. A refusal half-way would leave an old value current.
+    /// Checks every value against the parameter rules before sending any. A rejection midway would leave an old value
+    /// current.
     async fn check_values(&self, earlier: &[Authorization<'_, Read>], last: &SecretBytes) -> Result<(), Refusal> {
         if earlier.is_empty() || !self.has_parameter_rules()? {
             return Ok(());
@@ -201,7 +202,7 @@ impl<'a> AuthorizedCopy<'a> {
         Ok(SecretStore::record_sent(&write, SecretStore::send(&write).await).await?.version)
     }
 
-    /// How many of these versions the destination has, if they are the first ones and all that it has.
+    /// Returns the destination's version count if its versions are exactly a prefix of `earlier`, otherwise 0.
     async fn copied_before(&self, earlier: &[Authorization<'_, Read>]) -> usize {
         let Some(compare) = &self.compare else { return 0 };
         let newest = recorded_read(compare).await.and_then(|found| found.version);
@@ -218,8 +219,8 @@ impl<'a> AuthorizedCopy<'a> {
         count
     }
 
-    /// Whether the destination is an earlier copy of the source, as far as the caller may know that: it has the value, and the
-    /// versions and labels that were asked for. Labels that an interrupted copy left out are sent now.
+    /// Whether the destination is an earlier copy of the source, as far as the caller may see: it has the same value
+    /// and the requested versions and labels. Sends any labels that an interrupted copy missed.
     async fn complete_earlier_copy(&self) -> Result<bool, Failed> {
         let Some(compare) = &self.compare else { return Ok(false) };
         let Some(there) = recorded_read(compare).await else { return Ok(false) };
@@ -230,7 +231,7 @@ impl<'a> AuthorizedCopy<'a> {
         let Some(metadata) = &self.metadata else { return Ok(true) };
         let history = SecretStore::history(metadata).await?;
         let earlier = history.readable.iter().filter(|number| **number < history.current).count() as u64;
-        // This server keeps the numbers of versions, an external store counts from 1.
+        // Local mounts preserve version numbers; external stores count from 1.
         let copied_as = if self.write.mount().is_local() { history.current } else { earlier + 1 };
         if self.copy.all && earlier > 0 && there.version.as_ref().map(|version| version.number) != Some(copied_as) {
             return Ok(false);
@@ -263,7 +264,8 @@ impl<'a> AuthorizedCopy<'a> {
 }
 
 impl Failed {
-    /// Whether the destination may exist already, and nothing was done. A caller with `create` alone is denied then.
+    /// Whether nothing was written and the destination may already exist. A caller with only `create` is denied in that
+    /// case.
     fn is_taken(&self) -> bool {
         self.stage.is_none() && (is_cas_mismatch(&self.refusal) || self.refusal == Refusal::Denied)
     }
@@ -273,7 +275,7 @@ fn is_cas_mismatch(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::Store(fault) if **fault == Fault::CasMismatch)
 }
 
-/// Records a step that failed. A successful one is recorded with the write.
+/// Audits a failed step. Successful steps are audited with the write.
 async fn record_failure<O, T>(authorization: &Authorization<'_, O>, step: Result<T, Refusal>) -> Result<T, Refusal> {
     if step.is_ok() { step } else { authorization.record(step).await }
 }

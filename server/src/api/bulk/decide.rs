@@ -1,5 +1,5 @@
-//! Authorizes the operations of a batch, all of them before the first one runs. The store checks again whatever depends on the
-//! state, which earlier operations may change.
+//! Authorizes all operations of a batch before the first one runs. The store repeats state-dependent checks, because
+//! earlier operations may change the state.
 
 use std::cell::{Cell, RefCell};
 
@@ -18,14 +18,14 @@ use keyward_secrets::store::SecretStore;
 use super::input::{Copy, Operation, key};
 use crate::api::input::{signed, whole_value};
 
-/// The audit records of one operation: one for each act on a secret.
+/// The audit contexts of one operation, one per action on a secret.
 pub(super) struct Records([RefCell<Facts>; 5]);
 
-/// An operation that may run.
+/// An authorized operation.
 pub(super) enum Authorized<'a> {
     /// `read_metadata`.
     Metadata(Authorization<'a, ReadMetadata>),
-    /// A change of one secret.
+    /// A change to one secret.
     Change(Authorization<'a, Change>),
     /// `copy` and `move`.
     Copy(Box<AuthorizedCopy<'a>>),
@@ -35,26 +35,26 @@ pub(super) enum Authorized<'a> {
 pub(super) struct AuthorizedCopy<'a> {
     /// The request.
     pub(super) copy: &'a Copy,
-    /// Of the named version of the source, or its current one.
+    /// Reads the source's requested or current version.
     pub(super) read: Authorization<'a, Read>,
-    /// Of the destination. The values are authorized when they are known.
+    /// Writes the destination. The values are authorized once they are known.
     pub(super) write: Authorization<'a, Change>,
-    /// Of the source, for all versions or for the labels.
+    /// Reads the source's metadata, to copy all versions or the labels.
     pub(super) metadata: Option<Authorization<'a, ReadMetadata>>,
-    /// Of the source of a move.
+    /// Deletes the source of a move.
     pub(super) delete: Option<Authorization<'a, Change>>,
-    /// Of the destination, if the caller may read it: to find that a copy is there already.
+    /// Reads the destination, if the caller may, to detect an existing copy.
     pub(super) compare: Option<Authorization<'a, Read>>,
 }
 
 impl Records {
-    /// For one operation of a request.
+    /// Creates the audit contexts for one operation of the request.
     pub(super) fn of(context: &Context<'_>) -> Self {
         let own = Facts { others: Others::default(), object: None, ..context.facts().borrow().clone() };
         Self(std::array::from_fn(|_| RefCell::new(own.clone())))
     }
 
-    /// Whether something was done that stays.
+    /// Whether a lasting change has been made.
     pub(super) fn begun(&self) -> bool {
         self.0.iter().any(|facts| facts.borrow().progress.begun)
     }
@@ -71,10 +71,11 @@ impl Authorized<'_> {
     }
 }
 
-/// Bytes of values that one batch opens ahead for parameter rules. Those of later copies are checked when they run.
+/// Maximum bytes of values that a batch decrypts in advance for parameter rules. Later copies are checked when they
+/// run.
 const OPENED_AHEAD_BYTES_MAX: usize = 4 << 20;
 
-/// Decides about the operations of one batch.
+/// Authorizes the operations of one batch.
 pub(super) struct Decider<'c, 'a> {
     context: &'c Context<'a>,
     authorizer: Authorizer<'a>,
@@ -83,7 +84,7 @@ pub(super) struct Decider<'c, 'a> {
 }
 
 impl<'c, 'a> Decider<'c, 'a> {
-    /// For a batch with this purpose.
+    /// Creates the authorizer for a batch with the given purpose.
     ///
     /// # Errors
     /// The request has no token.
@@ -96,10 +97,10 @@ impl<'c, 'a> Decider<'c, 'a> {
         })
     }
 
-    /// Decides about one operation. With `is_repeated` it was done before, so that its secret exists because of it.
+    /// Authorizes one operation. `is_repeated` means that an earlier attempt ran it and may have created the secret.
     ///
     /// # Errors
-    /// It is not allowed, which has a record by then; or nothing can be decided.
+    /// The operation is denied (and already audited), or no decision can be made.
     pub(super) async fn decide(
         &self,
         operation: &'a Operation<'_>,
@@ -164,7 +165,7 @@ impl<'c, 'a> Decider<'c, 'a> {
         compare.borrow_mut().set(EventKind::SecretPermit, "read", "kv2");
         let current = Read::new(VersionSelector::Current, Reason::Copy);
         let compare = self.authorizer.with_record(compare).authorize_uri(to, current).ok();
-        // A copy that is there already needs no `update`, and `expected_version` keeps it from changing anything.
+        // An existing copy needs no `update` capability, and `expected_version` prevents any change.
         if !(write.is_create_only() && copy.expected == Some(0) && compare.is_some()) {
             self.precheck(&write, SecretStore::check_existence(&write).await).await?;
         }
@@ -174,7 +175,7 @@ impl<'c, 'a> Decider<'c, 'a> {
         Ok(authorized)
     }
 
-    /// Shows a value of the source to the parameter rules of the destination, if there are any.
+    /// Checks a source value against the destination's parameter rules, if any.
     async fn precheck_value(
         &self,
         authorized: &AuthorizedCopy<'_>,
@@ -190,7 +191,7 @@ impl<'c, 'a> Decider<'c, 'a> {
         self.precheck(write, write.reauthorize(Change::write(value, copy.expected.map(signed))).map(drop)).await
     }
 
-    /// Checks the parts of a copy that depend on the versions and labels which the source has now.
+    /// Checks the parts of a copy that depend on the source's current versions and labels.
     async fn precheck_history(&self, authorized: &AuthorizedCopy<'_>) -> Result<(), Refusal> {
         let AuthorizedCopy { copy, read, write, metadata: Some(metadata), delete, .. } = authorized else {
             return Ok(());
@@ -238,7 +239,7 @@ impl<'c, 'a> Decider<'c, 'a> {
         }
     }
 
-    /// Refuses the operation if a check ahead of it was denied. Any other failure is left to the operation itself.
+    /// Rejects the operation if a precheck was denied. Other failures are left to the operation itself.
     async fn precheck<O>(
         &self,
         authorization: &Authorization<'_, O>,
@@ -250,7 +251,7 @@ impl<'c, 'a> Decider<'c, 'a> {
         }
     }
 
-    /// Records a refusal, and remembers the first one for whoever asks why.
+    /// Audits a rejection, and stores the batch's first one so that it can be explained later.
     async fn refuse(&self, facts: &RefCell<Facts>, refusal: Refusal) -> Refusal {
         let (context, worker) = (self.context, self.context.worker);
         if context.facts().borrow().refused.is_none() {

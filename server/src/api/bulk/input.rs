@@ -1,4 +1,4 @@
-//! What a request for several operations may say.
+//! Parsing and validation of bulk requests.
 
 use keyward_cedar::Action;
 use keyward_model::SecretUri;
@@ -15,40 +15,40 @@ use crate::api::input::Members;
 use crate::api::input::invalid;
 use crate::api::input::purpose;
 
-/// Operations of one request.
+/// Maximum operations per request.
 const OPERATIONS_MAX: usize = 200;
-/// Versions that one operation names.
+/// Maximum versions listed in one operation.
 const VERSIONS_MAX: usize = 100;
 
-/// A request.
+/// A parsed bulk request.
 pub(super) struct Batch<'a> {
-    /// What is to be done, in order.
+    /// The operations, in order.
     pub(super) operations: Vec<Operation<'a>>,
-    /// Whether the others are done where one is refused or fails.
+    /// Whether to run the remaining operations when one is rejected or fails.
     pub(super) continue_on_error: bool,
-    /// Whether all is done in one step or nothing.
+    /// Whether to apply all operations or none.
     pub(super) atomic: bool,
-    /// What for.
+    /// The declared purpose.
     pub(super) purpose: Option<String>,
 }
 
 /// One operation.
 pub(super) enum Operation<'a> {
-    /// A new version, or one entry of it.
+    /// Writes a new version, or one key of it.
     Set { uri: SecretUri, value: Raw<'a>, expected: Option<u64> },
-    /// Soft deletion of the current version, or of these.
+    /// Soft-deletes the given versions, or the current one.
     Delete { uri: SecretUri, versions: Option<Vec<u64>> },
-    /// And back.
+    /// Restores soft-deleted versions.
     Undelete { uri: SecretUri, versions: Vec<u64> },
-    /// Values gone for good.
+    /// Permanently destroys versions.
     Destroy { uri: SecretUri, versions: Vec<u64> },
-    /// All but the values.
+    /// Reads the metadata.
     ReadMetadata { uri: SecretUri },
-    /// A secret at another place.
+    /// Copies or moves a secret.
     Copy(Copy),
 }
 
-/// What is to come where.
+/// Parameters of a copy or move.
 pub(super) struct Copy {
     /// The source.
     pub(super) from: SecretUri,
@@ -56,21 +56,21 @@ pub(super) struct Copy {
     pub(super) to: SecretUri,
     /// The version of the source that becomes current.
     pub(super) version: VersionSelector,
-    /// Whether all other readable versions come along.
+    /// Whether to copy all other readable versions too.
     pub(super) all: bool,
-    /// Whether its custom metadata come along.
+    /// Whether to copy the custom metadata too.
     pub(super) custom: bool,
-    /// The version that the destination must have; 0 for none.
+    /// The version that the destination must have; 0 if it must not exist.
     pub(super) expected: Option<u64>,
-    /// Whether the source is deleted then.
+    /// Whether to delete the source afterwards.
     pub(super) moves: bool,
 }
 
 impl<'a> Batch<'a> {
-    /// Reads a body.
+    /// Parses a request body.
     ///
     /// # Errors
-    /// What is wrong with it, or with which operations.
+    /// The body is invalid. Errors in operations are reported by index.
     pub(super) fn read(body: Members<'a>) -> Result<Self, Refusal> {
         const WHY: &str = "`operations` must be a list of 1 to 200 objects with an `op`";
         let list = body.get("operations").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
@@ -112,7 +112,7 @@ pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
 }
 
 impl<'a> Operation<'a> {
-    /// Its name.
+    /// The operation's `op` name.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Set { .. } => "set",
@@ -174,7 +174,7 @@ fn set<'a>(item: Members<'a>, uri: SecretUri) -> Result<Operation<'a>, Refusal> 
         return Ok(Operation::Set { uri, value, expected });
     }
     let value = value.filter(|raw| matches!(raw.kind(), Kind::String | Kind::Object));
-    let value = value.ok_or_else(|| invalid("`value` must be a text or an object"))?;
+    let value = value.ok_or_else(|| invalid("`value` must be a string or an object"))?;
     Ok(Operation::Set { uri, value, expected: expected(item)? })
 }
 
@@ -188,7 +188,7 @@ impl Copy {
         let version = match (from.selector(), all) {
             (None, _) => VersionSelector::Current,
             (Some(Selector::Version(number)), false) => VersionSelector::Number(u64::from(*number)),
-            (Some(_), true) => return Err(invalid("`from` must not name a version where all come along")),
+            (Some(_), true) => return Err(invalid("`from` must not name a version when all versions are copied")),
             (Some(Selector::Alias(_)), _) => return Err(invalid("`from` must name a version by its number")),
         };
         if from.base() == to.base() {
@@ -212,7 +212,7 @@ fn uri(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
     Ok(SecretUri::parse(&item.text(name, WHY)?.ok_or_else(|| invalid(WHY))?, Form::Secret)?)
 }
 
-/// The URI of a secret without a key or version.
+/// Parses a secret URI that must have no key or version.
 fn whole(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
     let uri = uri(item, name)?;
     check_selector(&uri)?;
@@ -221,12 +221,12 @@ fn whole(item: Members<'_>, name: &str) -> Result<SecretUri, Refusal> {
 
 fn check_selector(uri: &SecretUri) -> Result<(), Refusal> {
     match uri.selector() {
-        Some(_) => Err(invalid("the URI must name no version here: `versions` does, where there is a choice")),
+        Some(_) => Err(invalid("the URI must not name a version here: use `versions` if the operation supports it")),
         None => Ok(()),
     }
 }
 
-/// The key that a URI names, as the value has it.
+/// The unescaped key in a URI's fragment.
 pub(super) fn key(uri: &SecretUri) -> Option<String> {
     uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned()))
 }
@@ -238,7 +238,7 @@ fn expected(item: Members<'_>) -> Result<Option<u64>, Refusal> {
 }
 
 fn versions(item: Members<'_>) -> Result<Vec<u64>, Refusal> {
-    const WHY: &str = "`versions` must be a list of 1 to 100 numbers of versions";
+    const WHY: &str = "`versions` must be a list of 1 to 100 version numbers";
     let list = item.get("versions").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
     let number = |raw: Raw<'_>| raw.text().parse::<u32>().ok().filter(|number| *number > 0).map(u64::from);
     let numbers: Option<Vec<u64>> = list.elements().take(VERSIONS_MAX + 1).map(number).collect();

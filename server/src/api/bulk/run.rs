@@ -1,4 +1,4 @@
-//! Runs authorized operations: in a command if this server stores the secrets, else by requests to their external store.
+//! Runs authorized operations: in a command for local secrets, otherwise through requests to the external store.
 
 use std::cell::RefCell;
 
@@ -14,17 +14,17 @@ use serde_json::{Value, json};
 
 use super::decide::Authorized;
 
-/// Bytes of metadata in the answer to one batch.
+/// Maximum bytes of metadata in one batch response.
 const METADATA_BYTES_MAX: usize = 32 << 20;
 
-/// What became of an operation, as the answer tells it.
+/// An operation's result, as it appears in the response.
 pub(super) type Done = Value;
 
-/// Why an operation was not done.
+/// A failed operation.
 pub(super) struct Failed {
-    /// The reason.
+    /// The error.
     pub(super) refusal: Refusal,
-    /// What was done before that and stays.
+    /// The stage reached before the failure. Its changes are not rolled back.
     pub(super) stage: Option<&'static str>,
 }
 
@@ -34,8 +34,8 @@ impl From<Refusal> for Failed {
     }
 }
 
-/// Runs one operation by itself, with its records. `mark` tells whether it was done before. `metadata_bytes` counts the metadata
-/// in the answer so far.
+/// Runs and audits a single operation. `fingerprint` detects retries. `metadata_bytes` counts the metadata in the
+/// response so far.
 pub(super) async fn one(
     authorized: &Authorized<'_>,
     mark: Option<&Mark>,
@@ -48,7 +48,7 @@ pub(super) async fn one(
             let metadata = SecretStore::metadata(authorization).await.and_then(|metadata| {
                 *metadata_bytes += metadata.shown.len();
                 if *metadata_bytes > METADATA_BYTES_MAX {
-                    let why = "the metadata of one batch take at most 32 MiB: ask for the rest in another";
+                    let why = "a batch returns at most 32 MiB of metadata: request the rest in another batch";
                     return Err(Refusal::explained(Problem::PAYLOAD_TOO_LARGE, why));
                 }
                 serde_json::from_str::<Value>(&metadata.shown).map_err(|error| Refusal::damaged("metadata", error))
@@ -58,7 +58,7 @@ pub(super) async fn one(
     }
 }
 
-/// Changes one secret in any mount, with its record.
+/// Changes one secret in a local or external mount, and audits the change.
 pub(super) async fn change(authorization: &Authorization<'_, Change>, mark: Option<&Mark>) -> Result<Done, Refusal> {
     if authorization.mount().is_local() {
         return written(authorization.worker(), authorization.facts(), mark, |draft| apply(draft, authorization)).await;
@@ -66,7 +66,7 @@ pub(super) async fn change(authorization: &Authorization<'_, Change>, mark: Opti
     Ok(done(SecretStore::record_sent(authorization, SecretStore::send(authorization).await).await?.version))
 }
 
-/// Writes with the record in `facts`. What changes nothing, and what fails, has one, too.
+/// Runs a write with the given audit context. No-ops and failures are audited too.
 pub(super) async fn written<T>(
     worker: &Worker,
     facts: &RefCell<Facts>,
@@ -98,13 +98,13 @@ pub(super) async fn written<T>(
     result
 }
 
-/// Adds an operation on secrets that this server stores to the command that is being decided.
+/// Adds an operation on local secrets to the command being drafted.
 pub(super) fn within(draft: &mut Draft<'_>, authorized: &Authorized<'_>) -> Result<Done, Refusal> {
     match authorized {
         Authorized::Copy(copy) => copy.within(draft),
         Authorized::Change(authorization) => apply(draft, authorization),
         Authorized::Metadata(_) => {
-            Err(Refusal::explained(Problem::INVALID_FIELD, "`atomic` is for changes: read the metadata before"))
+            Err(Refusal::explained(Problem::INVALID_FIELD, "`atomic` is for changes only: read the metadata in a separate request"))
         }
     }
 }

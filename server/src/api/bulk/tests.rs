@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::testing::{answer, ask, on_a_node, records, request_with};
 
-/// The URI of a secret at `secret/`, or at another mount that the text names.
+/// The URI of `path` in `secret/`, or `path` itself if it is already a URI.
 fn uri(path: &str) -> String {
     if path.contains("://") { path.to_owned() } else { format!("keyward+kv2://secret/{path}") }
 }
@@ -22,7 +22,7 @@ async fn batch(worker: &Rc<Worker>, token: &str, operations: &[Value], more: Val
     ask(worker, token, "POST", "bulk", &body.to_string()).await
 }
 
-/// The results of a batch that was taken, without the members that all have.
+/// The results of an accepted batch, without the common members.
 async fn results(worker: &Rc<Worker>, operations: &[Value], more: Value) -> Vec<Value> {
     let (status, body) = batch(worker, "root", operations, more).await;
     assert_eq!(status, 200, "{body}");
@@ -51,7 +51,7 @@ fn done(version: u64) -> Value {
 }
 
 #[test]
-fn operations_are_done_in_order() {
+fn operations_run_in_order() {
     on_a_node(async |worker, _| {
         let operations = [
             set("a", json!({ "x": 1, "y": { "z": 2 } }), json!(0)),
@@ -74,7 +74,7 @@ fn operations_are_done_in_order() {
 }
 
 #[test]
-fn where_one_is_refused_nothing_is_done() {
+fn one_denied_operation_rejects_the_batch() {
     on_a_node(async |worker, _| {
         let policy = r#"path "secret/data/mine/*" { capabilities = ["create", "update", "read", "delete"] }
                         path "secret/data/new/*" { capabilities = ["create"] }
@@ -106,7 +106,7 @@ fn where_one_is_refused_nothing_is_done() {
                 assert_eq!(value(worker, "new/c").await, Value::Null, "{one}");
             }
         }
-        // The others are done where that is asked for.
+        // With `continue_on_error`, the other operations run.
         let all = [set("other", json!({ "x": 1 }), json!(0)), allowed[0].clone(), allowed[1].clone()];
         let (status, body) = batch(worker, token, &all, json!({ "continue_on_error": true })).await;
         assert_eq!(status, 200, "{body}");
@@ -116,7 +116,7 @@ fn where_one_is_refused_nothing_is_done() {
 }
 
 #[test]
-fn all_or_none() {
+fn atomic_batch_applies_all_or_nothing() {
     on_a_node(async |worker, _| {
         let (first, second) = (set("a", json!({ "x": 1 }), json!(0)), set("b", json!({ "x": 1 }), json!(7)));
         let atomic = || json!({ "atomic": true });
@@ -126,7 +126,7 @@ fn all_or_none() {
         let copy = json!({ "op": "copy", "from": uri("a"), "to": uri("c") });
         assert_eq!(results(worker, &[first.clone(), copy], atomic()).await, [done(1), done(1)]);
         assert_eq!(value(worker, "c").await, json!({ "x": 1 }));
-        // One by one, what stands before the failure stays, and what comes after it is left out.
+        // Without `atomic`, operations before the failure persist and later ones are skipped.
         let third = set("d", json!({ "x": 1 }), json!(0));
         let got = results(worker, &[third.clone(), second.clone(), third.clone()], json!({})).await;
         assert_eq!(got[0], done(1));
@@ -161,7 +161,7 @@ fn a_secret_is_copied_with_its_versions() {
         assert_eq!(known["data"]["custom_metadata"], json!({ "owner": "ann" }));
         assert_eq!(known["data"]["versions"].as_object().unwrap().len(), 2);
         assert_eq!(value(worker, "new").await, json!({ "x": 3 }));
-        // Again: it is there. Something else is not overwritten, unless that is asked for.
+        // Repeating the copy is a no-op. A different value is overwritten only on request.
         let unchanged = json!({ "status": "done", "unchanged": true });
         assert_eq!(results(worker, &[copy("new", all.clone())], json!({})).await, [unchanged]);
         assert_eq!(results(worker, &[set("new", json!({}), Value::Null)], json!({})).await, [done(5)]);
@@ -178,7 +178,7 @@ fn a_secret_is_copied_with_its_versions() {
 }
 
 #[test]
-fn guards_stand_in_the_way_of_copies() {
+fn classification_and_egress_only_restrict_copies() {
     on_a_node(async |worker, _| {
         let made = json!({ "environment": "prod", "path": "a", "ownerTeam": "t", "rotationStrategy": "manual", "classification": 3 });
         let (status, made) = ask(worker, "root", "POST", "secrets", &made.to_string()).await;
@@ -200,7 +200,7 @@ fn guards_stand_in_the_way_of_copies() {
 }
 
 #[test]
-fn each_operation_has_a_record_and_so_has_the_batch() {
+fn batch_and_each_operation_are_audited() {
     on_a_node(async |worker, _| {
         let operations = [
             set("a", json!("x"), json!(0)),
@@ -236,7 +236,7 @@ fn each_operation_has_a_record_and_so_has_the_batch() {
 }
 
 #[test]
-fn a_batch_that_comes_again_is_done_once() {
+fn retried_batch_is_applied_once() {
     on_a_node(async |worker, _| {
         let operations = [set("a", json!("x"), Value::Null), set("a", json!("y"), Value::Null)];
         for atomic in [false, true] {
@@ -256,7 +256,7 @@ fn a_batch_that_comes_again_is_done_once() {
 }
 
 #[test]
-fn what_is_malformed_is_refused_with_its_place() {
+fn rejects_malformed_operations_by_index() {
     on_a_node(async |worker, _| {
         let good = set("a", json!("x"), json!(0));
         let one = |name: &str, value: Value| {

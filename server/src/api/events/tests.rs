@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::testing::{ask, on_a_node, request, request_with};
 
-/// A stream of events, as a client reads it.
+/// A client reading an event stream.
 struct Client(Body);
 
 impl Client {
@@ -19,7 +19,7 @@ impl Client {
         assert_eq!(answer.status, 200);
         let mut client = Self(answer.into_response(keyward_model::Id::ZERO, false).into_body());
         if last.is_empty() {
-            client.piece().await; // where it begins
+            client.piece().await; // the initial position
         }
         client
     }
@@ -40,7 +40,7 @@ impl Client {
         text.split("\n\n").filter_map(event).collect()
     }
 
-    /// The next event: its type, what it names, and its version.
+    /// The next event's type, URI or policy version, and secret version.
     async fn next(&mut self) -> (String, String, u64) {
         let events = self.events().await;
         assert_eq!(events.len(), 1, "{events:?}");
@@ -58,7 +58,7 @@ async fn token(worker: &Rc<Worker>, name: &str, policy: &str) -> String {
 }
 
 #[test]
-fn every_change_is_told_with_its_secret() {
+fn every_change_is_reported_with_its_uri() {
     on_a_node(async |worker, _| {
         let mut client = Client::open(worker, "root", "", "").await;
         assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
@@ -85,7 +85,7 @@ fn every_change_is_told_with_its_secret() {
             assert!(status < 300, "{method} {path}: {answer}");
             assert_eq!(client.next().await, (kind.into(), name.into(), version), "{method} {path}");
         }
-        // What a token keeps for itself is nobody's business.
+        // Cubbyhole writes produce no events.
         ask(worker, "root", "POST", "cubbyhole/mine", r#"{"k":"v"}"#).await;
         ask(worker, "root", "POST", "secret/data/b", r#"{"data":{}}"#).await;
         assert_eq!(client.next().await.1, "keyward+kv2://secret/b");
@@ -93,7 +93,7 @@ fn every_change_is_told_with_its_secret() {
 }
 
 #[test]
-fn a_token_hears_of_what_it_may_know() {
+fn events_are_filtered_by_token_permissions() {
     on_a_node(async |worker, _| {
         let reads = token(worker, "reads", r#"path "secret/data/app/*" { capabilities = ["read"] }"#).await;
         let mut own = Client::open(worker, &reads, "", "").await;
@@ -105,7 +105,7 @@ fn a_token_hears_of_what_it_may_know() {
         let expected = ("version_created".to_owned(), "keyward+kv2://secret/app/db".to_owned(), 1);
         assert_eq!((own.next().await, folder.next().await), (expected.clone(), expected));
 
-        // Whoever may read `events` hears of the others, too, and not which they are.
+        // With `read` on `events`, a token also gets events for other secrets, without their URIs.
         let all = token(worker, "all", r#"path "events" { capabilities = ["read"] }"#).await;
         let mut all = Client::open(worker, &all, "", "").await;
         ask(worker, "root", "DELETE", "secret/data/other", "").await;
@@ -115,14 +115,14 @@ fn a_token_hears_of_what_it_may_know() {
         let denied = token(worker, "denied", r#"path "events" { capabilities = ["deny"] }"#).await;
         assert_eq!(ask(worker, &denied, "GET", "events", "").await.0, 403);
         ask(worker, "root", "POST", "auth/token/revoke", &json!({ "token": reads }).to_string()).await;
-        assert_eq!(own.piece().await, None, "its token ended");
+        assert_eq!(own.piece().await, None, "the token was revoked");
         worker.app.seal();
         assert_eq!(all.piece().await, None, "the node is sealed");
     });
 }
 
 #[test]
-fn a_client_goes_on_where_it_was() {
+fn client_resumes_from_last_event_id() {
     on_a_node(async |worker, _| {
         let mut client = Client::open(worker, "root", "", "").await;
         let write = async || ask(worker, "root", "POST", "secret/data/a", r#"{"data":{}}"#).await;
@@ -142,7 +142,7 @@ fn a_client_goes_on_where_it_was() {
 }
 
 #[test]
-fn what_cannot_be_watched_is_refused() {
+fn rejects_invalid_watch_requests() {
     on_a_node(async |worker, _| {
         for (query, code) in
             [("?types=birthday", "INVALID_FIELD"), ("?prefix=secret/", "MALFORMED_URI"), ("?since=1", "UNKNOWN_FIELD")]

@@ -1,4 +1,5 @@
-//! One watcher: a task on the thread of its connection. It ends with its client, its token or its time.
+//! The task that serves one event stream, on its connection's thread. It ends on disconnect, when the token is no
+//! longer valid, or after a maximum lifetime.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -27,51 +28,52 @@ use keyward_wire::answer::{BoxError, Stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The path that policies name to let somebody hear of all changes, also of secrets that they may not see, or of none.
+/// The ACL path for events. `read` allows events for all secrets, including those the caller may not see; `deny`
+/// forbids watching.
 const PATH: &str = "events";
-/// How long one stream lasts.
+/// Maximum lifetime of a stream.
 const LIFE: Duration = Duration::from_secs(15 * 60);
-/// How often something is sent, so that both sides know that the other is there.
+/// Heartbeat interval, so that both sides can detect a dead connection.
 const BEAT: Duration = Duration::from_secs(15);
-/// The least time between two looks: what comes meanwhile is sent together, and the thread that changes the state wakes nobody who
-/// is awake.
+/// Minimum time between polls. Changes in between are batched, and the state thread need not wake a task that is
+/// already awake.
 const REST: Duration = Duration::from_millis(20);
-/// How long a client may take for what it was sent.
+/// How long a send to the client may block.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Changes that are looked at before others get their turn.
+/// Maximum changes processed before yielding to other tasks.
 const CHANGES_MAX: usize = 64;
-/// Pieces on their way to the client.
+/// Maximum chunks queued for the client.
 const PIECES_MAX: usize = 2;
 
-/// What somebody watches for.
+/// Parameters of a watch request.
 #[derive(Debug, Default)]
 pub(super) struct Wish {
-    /// Only secrets whose URI is this one, or begins with it if it ends with a slash.
+    /// Matches this exact URI, or this prefix if it ends with a slash.
     pub(super) uri: Option<String>,
-    /// Only these kinds; none means all.
+    /// The event kinds to report; empty means all.
     pub(super) kinds: Vec<Kind>,
-    /// Where the watcher was before, as the client says it.
+    /// The client's `Last-Event-ID`.
     pub(super) after: Option<String>,
 }
 
-/// What a watcher is told.
+/// A message to the client.
 #[derive(Debug)]
 pub(super) enum Message<'a> {
-    /// It is at this place, and there is nothing to tell.
+    /// The current position, with no change to report.
     At(Place),
-    /// Something changed. The URI is that of the secret, for those who may know it.
+    /// A change, with the secret's URI if the caller may see it.
     Change(Place, &'a Told, Option<String>),
-    /// There may have been changes that nobody can tell any more: what the client remembers may be old.
+    /// Changes may have been missed, so the client's cache may be stale.
     Resync(Place),
 }
 
-/// Writes a message as it is sent.
+/// Encodes a message for the wire.
 pub(super) type Write = fn(&Message<'_>, &mut Vec<u8>);
 
 struct Watcher {
     worker: Rc<Worker>,
     request: Request,
-    /// The proof that came with the request.
+    /// The request's proof of possession.
     sender: Sender,
     facts: RefCell<Facts>,
     wish: Wish,
@@ -79,7 +81,7 @@ struct Watcher {
     _seat: Seat,
 }
 
-/// One of the streams that a subject may have.
+/// One slot in a subject's stream limit, released on drop.
 struct Seat {
     worker: Rc<Worker>,
     subject: Vec<u8>,
@@ -95,27 +97,27 @@ fn events(worker: &Worker) -> &Events {
     &worker.app.events
 }
 
-/// Begins to tell the caller of changes.
+/// Starts streaming changes to the caller.
 ///
 /// # Errors
-/// It may not watch, or has too many streams already.
+/// The caller may not watch, or has too many open streams.
 pub(super) fn watch(context: &Context<'_>, wish: Wish, write: Write) -> Result<Stream, Refusal> {
     let (session, rights) = (context.session()?, context.rights()?);
     if rights.is_denied(Operation::Read, PATH) {
         return Err(Refusal::Denied);
     }
-    let worker = context.worker.handle().ok_or_else(|| Refusal::internal("a thread without a handle serves"))?;
+    let worker = context.worker.handle().ok_or_else(|| Refusal::internal("the serving thread has no worker handle"))?;
     let subject = holder(session).group().to_vec();
     if !events(&worker).admit(&subject) {
-        return Err(Refusal::explained(Problem::RATE_LIMITED, "one caller has at most 5 streams of events at a node"));
+        return Err(Refusal::explained(Problem::RATE_LIMITED, "at most 5 event streams per caller and node"));
     }
     let seat = Seat { worker: Rc::clone(&worker), subject };
     let (request, facts) = (context.request.without_body(), context.facts().clone());
     let watcher = Watcher { worker, request, sender: context.permit.sender().proof(), facts, wish, write, _seat: seat };
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     drop(tokio::task::spawn_local(async move {
-        // Its own token, or this node, ends it: the client comes again, and learns what there is to learn.
-        drop(watcher.run(&sender).await.inspect_err(|refusal| tracing::debug!(?refusal, "a stream of events ended")));
+        // An error from the token or this node ends the stream. The client learns the cause when it reconnects.
+        drop(watcher.run(&sender).await.inspect_err(|refusal| tracing::debug!(?refusal, "event stream ended")));
     }));
     Ok(Box::pin(Pieces(receiver)))
 }
@@ -127,7 +129,7 @@ impl Watcher {
         let (mut at, mut known) = match self.wish.after.as_deref().map(Place::parse) {
             None => (events.now(), true),
             Some(Some(place)) => (place, true),
-            // No id of ours: whatever the client remembers, nobody can say how old it is.
+            // Not an id that we issued, so the age of the client's cache is unknown.
             Some(None) => (events.now(), false),
         };
         let mut beat = Instant::now();
@@ -152,7 +154,7 @@ impl Watcher {
                 beat = looked + BEAT;
                 match timeout(PATIENCE, sender.send(text.into())).await {
                     Ok(Ok(())) => {}
-                    // It hung up, or is too slow.
+                    // The client disconnected or is too slow.
                     Ok(Err(_)) | Err(_) => return Ok(()),
                 }
             }
@@ -170,7 +172,7 @@ impl Watcher {
         }
     }
 
-    /// The session, while it may watch.
+    /// The session, if it is still allowed to watch.
     fn session(&self) -> Result<Option<Arc<Session>>, Refusal> {
         let session = self.request.token().map(|token| self.worker.session(token)).transpose()?.flatten();
         let Some(session) = session else { return Ok(None) };
@@ -179,7 +181,7 @@ impl Watcher {
         Ok(Some(session).filter(|_| is_open && !is_denied))
     }
 
-    /// When the token ends.
+    /// When the token expires.
     fn ends(&self, session: &Session, now: Instant) -> Instant {
         let left = session.token.expires.map(|end| end.0.saturating_sub(self.worker.app.barrier.judged_at().0));
         left.and_then(|left| u64::try_from(left).ok())
@@ -202,7 +204,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Whether the watcher is told of a change, and the URI if it may know that.
+    /// Returns `Some` if the change should be reported, with the URI if the caller may see it.
     fn see(&self, authorizer: Authorizer<'_>, change: &Heard, told: &Told) -> Result<Option<Option<String>>, Refusal> {
         let uri = match (told.kind, told.grant) {
             (Kind::PolicyActivated, _) => return Ok(Some(None)),
@@ -230,7 +232,7 @@ impl Watcher {
     }
 }
 
-/// What the task sends, as the body of the answer.
+/// A response body that yields the task's chunks.
 struct Pieces(mpsc::Receiver<Bytes>);
 
 impl Body for Pieces {

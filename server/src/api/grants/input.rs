@@ -1,4 +1,4 @@
-//! What a request for grants may say.
+//! Parsing and validation of grant requests.
 
 use keyward_cedar::Action;
 use keyward_core::authorization::decision;
@@ -20,15 +20,15 @@ use crate::api::policies::somebody;
 /// Members of a request for one grant.
 pub(super) const CREATE: [&str; 10] =
     ["uri", "action", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
-/// Members of a request for several.
+/// Members of a batch request.
 pub(super) const BATCH: [&str; 9] =
     ["items", "purpose", "ttl_seconds", "max_uses", "aud", "jti", "workflow_run_id", "node_id", "cnf"];
-/// Grants that one request makes at most.
+/// Maximum grants per request.
 const ITEMS_MAX: usize = 100;
-/// The longest id of a caller's, in bytes.
+/// Maximum length of a caller-supplied id, in bytes.
 const WORD_BYTES_MAX: usize = 128;
 
-/// A canonical URI of a secret. It is refused if it is written in another way, not cleaned.
+/// Parses a canonical secret URI. Other spellings are rejected, not normalized.
 pub(super) fn uri(text: &str) -> Result<SecretUri, Refusal> {
     Ok(SecretUri::parse(text, Form::Secret)?)
 }
@@ -40,7 +40,7 @@ pub(super) fn first_secret(params: &Params<'_>) -> Option<(SecretUri, Action)> {
     Some((uri(&item.get("uri")?.string()?).ok()?, Action::Read))
 }
 
-/// What a grant can be for.
+/// Parses a grant's action. Only `read` is supported.
 pub(super) fn action(name: &str) -> Result<Action, Refusal> {
     match Action::named(name) {
         Some(Action::Read) => Ok(Action::Read),
@@ -48,13 +48,13 @@ pub(super) fn action(name: &str) -> Result<Action, Refusal> {
     }
 }
 
-/// What is wanted: `item` says of what, `body` within which bounds.
+/// Parses the grant parameters: the URI and action from `item`, the limits from `body`.
 pub(super) fn wanted(context: &Context<'_>, item: Members<'_>, body: Members<'_>) -> Result<Wanted, Refusal> {
     let text = item.text("uri", "`uri` must be the URI of a secret")?;
     let text =
         text.ok_or_else(|| invalid("`uri` must be given: the URI of a secret, like keyward+kv2://secret/prod/app/db"))?;
     let named = item.text("action", "`action` must be \"read\"")?;
-    let audience = body.text("aud", "`aud` must be a text")?;
+    let audience = body.text("aud", "`aud` must be a string")?;
     if audience.is_some_and(|audience| audience != context.worker.app.config.enforcement.secrets_audience) {
         return Err(invalid(
             "`aud` must be the audience of this server: `enforcement.secrets_audience` in its configuration",
@@ -83,7 +83,7 @@ pub(super) fn wanted(context: &Context<'_>, item: Members<'_>, body: Members<'_>
     })
 }
 
-/// The items of a batch, each with whether all is refused without it.
+/// Parses the items of a batch, each with its `required` flag (denying a required item rejects the batch).
 pub(super) fn items(context: &Context<'_>, body: Members<'_>) -> Result<Vec<(Wanted, bool)>, Refusal> {
     const WHY: &str = "`items` must be a list of 1 to 100 objects with a `uri`";
     let items = body.get("items").filter(|raw| raw.kind() == Kind::Array).ok_or_else(|| invalid(WHY))?;
@@ -104,12 +104,12 @@ pub(super) fn items(context: &Context<'_>, body: Members<'_>) -> Result<Vec<(Wan
     items.into_iter().map(read).collect()
 }
 
-/// The caller's id of the request, which makes grants once.
+/// The caller-supplied request id, which prevents replays.
 pub(super) fn jti(body: Members<'_>) -> Result<Option<String>, Refusal> {
     word(body, "jti", "`jti` must be 1 to 128 visible ASCII characters")
 }
 
-/// A grant is bound to the key or the certificate that this request proves, and to no other.
+/// Checks that `cnf`, if given, names exactly the key or certificate that this request proves possession of.
 pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<(), Refusal> {
     let Some(raw) = body.get("cnf") else { return Ok(()) };
     let [jkt, x5t] = ["jkt", "x5t#S256"].map(|name| raw.get(name).and_then(Raw::string));
@@ -121,8 +121,8 @@ pub(super) fn check_binding(context: &Context<'_>, body: Members<'_>) -> Result<
     }
 }
 
-/// Which grants are to be revoked, and whether those of everybody are meant. `administers` says whether the caller may revoke
-/// those of others.
+/// Parses the selector of grants to revoke, and whether it covers all holders. `is_admin` says whether the caller may
+/// revoke other callers' grants.
 pub(super) fn selector(
     context: &Context<'_>,
     body: Members<'_>,
@@ -130,8 +130,8 @@ pub(super) fn selector(
 ) -> Result<(Selector, bool), Refusal> {
     const KNOWN: [&str; 6] =
         ["subject", "resource_prefix", "cnf_jkt", "workflow_run_id", "policy_version_before", "tenant_all"];
-    const WHY: &str = "`selector` must be an object that says which grants are meant";
-    let why = "`reason` must be a text of 1 to 500 characters on one line";
+    const WHY: &str = "`selector` must be an object that selects the grants to revoke";
+    let why = "`reason` must be a string of 1 to 500 characters on one line";
     let fits = |reason: &str| (1..=500).contains(&reason.chars().count()) && reason.chars().all(is_printable);
     if body.text("reason", why)?.is_some_and(|reason| !fits(&reason)) {
         return Err(invalid(why));
@@ -142,11 +142,11 @@ pub(super) fn selector(
     let all = match members.get("tenant_all").map(|raw| raw.text()) {
         None => false,
         Some("true") => true,
-        Some(_) => return Err(invalid("`tenant_all` must be true, where it is given")),
+        Some(_) => return Err(invalid("`tenant_all` must be true if present")),
     };
     let version = text("policy_version_before")?.map(|text| {
         let number = text.strip_prefix("pv_").and_then(|text| text.parse().ok());
-        number.ok_or_else(|| invalid("`policy_version_before` must be a version of the rules, like \"pv_42\""))
+        number.ok_or_else(|| invalid("`policy_version_before` must be a policy version, like \"pv_42\""))
     });
     let holder = text("subject")?.map(|subject| match somebody::named(context, &subject) {
         Ok(session) => Ok(rows::holder(&session)),

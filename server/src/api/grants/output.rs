@@ -1,4 +1,4 @@
-//! Grants as the API shows them.
+//! JSON representations of grants.
 
 use keyward_core::audit::references;
 use keyward_core::pipeline::grants::handle;
@@ -9,7 +9,7 @@ use keyward_policy::grant::{Grant, Holder};
 use keyward_state::keys::Keys;
 use serde_json::{Value, json};
 
-/// A new grant with its handle, for its holder alone.
+/// A newly issued grant, including its handle. Returned only to the holder.
 pub(super) fn issued(keys: &Keys, issued: &Issued) -> Value {
     let Issued { handle, grant, ruling } = issued;
     let obligations: Vec<_> = ruling
@@ -42,7 +42,7 @@ pub(super) fn issued(keys: &Keys, issued: &Issued) -> Value {
     })
 }
 
-/// A grant as it stands at `now`.
+/// A grant with its state at `now`.
 pub(super) fn shown(grant: &Grant, now: Timestamp) -> Value {
     json!({
         "grant_id": grant.name(),
@@ -66,7 +66,7 @@ pub(super) fn shown(grant: &Grant, now: Timestamp) -> Value {
     })
 }
 
-/// Whose it is: an entity, or a token by what records call it.
+/// The holder: `entity:<id>`, or just `token`.
 fn subject(holder: &Holder) -> String {
     match holder {
         Holder::Entity(id) => format!("entity:{}", Id(id.0).to_uuid()),
@@ -82,21 +82,21 @@ fn bound_to(grant: &Grant) -> Value {
     }
 }
 
-/// A moment on this face: UTC with milliseconds.
+/// Formats a timestamp as UTC with milliseconds.
 fn moment(at: Timestamp) -> String {
     let mut out = Vec::with_capacity(24);
     at.write_rfc3339(&mut out, Fraction::Millis);
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// What the next page is asked for with, by the last key of this one.
+/// Encodes the last key of a page as the cursor for the next page.
 pub(super) fn next(key: &[u8]) -> String {
     let mut octets = [0; 16];
     octets[6..].copy_from_slice(key.get(..10).unwrap_or(&[0; 10]));
     String::from_utf8_lossy(&Ulid(u128::from_be_bytes(octets)).text()).into_owned()
 }
 
-/// The last key that [`next`] stands for, or the first one that begins as it does.
+/// Decodes a cursor from [`next`] into the greatest key with that prefix.
 pub(super) fn cursor(next: &str) -> Option<Vec<u8>> {
     let mut key = handle::prefix_of(Ulid::parse(next)?).to_vec();
     key.resize(32, 0xff);

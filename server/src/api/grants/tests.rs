@@ -42,7 +42,7 @@ fn code(answer: &(u16, Value)) -> &str {
     answer.1["code"].as_str().unwrap_or_default()
 }
 
-/// A token of its own, with a policy that permits reads below `secret/data/prod/`.
+/// Creates a token with a policy that permits reads below `secret/data/prod/`.
 async fn reader(worker: &Rc<Worker>, name: &str) -> String {
     let policy = json!({ "policy": "path \"secret/data/prod/*\" { capabilities = [\"read\"] }" }).to_string();
     assert_eq!(ask(worker, "root", "POST", &format!("sys/policies/acl/{name}"), &policy).await.0, 204);
@@ -59,7 +59,7 @@ async fn token_with(worker: &Rc<Worker>, policy: &str) -> String {
     made.1["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
-/// Activates `text` as the only document of rules.
+/// Activates `text` as the only rule document.
 async fn activate(worker: &Rc<Worker>, text: &str) {
     let changes = json!({ "changes": [{ "name": "test", "text": text }] }).to_string();
     let (status, draft) = ask(worker, "root", "POST", "policies/drafts", &changes).await;
@@ -96,7 +96,7 @@ async fn renew(worker: &Rc<Worker>, token: &str, grant: &Value) -> (u16, Value) 
 }
 
 #[test]
-fn a_grant_is_used_as_often_as_it_says() {
+fn grant_is_limited_to_max_uses() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         let handle = granted(worker, json!({ "max_uses": 2 })).await;
@@ -140,7 +140,7 @@ fn a_grant_covers_exactly_what_it_names() {
             let refusal = read(worker, token, handle, body).await;
             assert_eq!((refusal.0, code(&refusal)), (status, refused), "{body}");
         }
-        // None of these took the use; nor does a secret that is not there.
+        // None of these consumed a use; nor does reading a missing secret.
         assert_eq!(read(worker, "root", &handle, READ).await.0, 200);
         let fields = [("x-vault-token", "root"), ("keyward-grant", handle.as_str())];
         let plain = answer(worker, request_with(worker, &fields, "GET", "secret/data/prod/app/db", "")).await;
@@ -149,7 +149,7 @@ fn a_grant_covers_exactly_what_it_names() {
 }
 
 #[test]
-fn a_grant_ends_with_its_time_and_with_its_policy() {
+fn grant_ends_on_expiry_or_policy_change() {
     on_a_node(async |worker, clock: &ManualClock| {
         with_a_secret(worker).await;
         let token = reader(worker, "app").await;
@@ -159,7 +159,7 @@ fn a_grant_ends_with_its_time_and_with_its_policy() {
         for _ in 0..3 {
             assert_eq!(read(worker, &token, &handle, READ).await.0, 200);
         }
-        // The rule changes while the grant is out: the next use is decided anew, and the grant ends for good.
+        // The policy changes after issue: the next use is authorized again, and the grant is revoked permanently.
         let rule = |capability: &str| json!({ "policy": format!("path \"secret/data/prod/*\" {{ capabilities = [\"{capability}\"] }}") });
         ask(worker, "root", "POST", "sys/policies/acl/app", &rule("list").to_string()).await;
         let refused = read(worker, &token, &handle, READ).await;
@@ -176,7 +176,7 @@ fn a_grant_ends_with_its_time_and_with_its_policy() {
 }
 
 #[test]
-fn who_may_not_read_gets_no_grant() {
+fn grant_requires_read_permission() {
     on_a_node(async |worker, _| {
         let token = reader(worker, "app").await;
         let make = async |uri: &str| ask(worker, &token, "POST", "grants", &json!({ "uri": uri }).to_string()).await;
@@ -220,7 +220,7 @@ fn grants_are_listed_and_revoked_by_their_holder() {
 }
 
 #[test]
-fn an_id_of_the_callers_makes_one_grant() {
+fn rejects_replayed_jti() {
     on_a_node(async |worker, _| {
         assert_eq!(make(worker, "root", json!({ "jti": "a" })).await.0, 201);
         assert_eq!(code(&make(worker, "root", json!({ "jti": "a" })).await), "JTI_REPLAYED");
@@ -229,7 +229,7 @@ fn an_id_of_the_callers_makes_one_grant() {
 }
 
 #[test]
-fn a_batch_is_made_as_far_as_it_may_be() {
+fn batch_skips_denied_items_unless_required() {
     on_a_node(async |worker, _| {
         let token = reader(worker, "app").await;
         let item =
@@ -251,7 +251,7 @@ fn a_batch_is_made_as_far_as_it_may_be() {
 }
 
 #[test]
-fn a_token_with_fewer_rights_gets_nothing_by_its_entitys_grant() {
+fn less_privileged_token_cannot_use_its_entitys_grant() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         reader(worker, "app").await;
@@ -271,7 +271,7 @@ fn a_token_with_fewer_rights_gets_nothing_by_its_entitys_grant() {
             assert_eq!(
                 read(worker, parent, &handle, READ).await.0,
                 200,
-                "the grant goes on for the token that made it"
+                "the grant still works for the token that created it"
             );
         }
     });

@@ -1,4 +1,4 @@
-//! A request of the native face, understood: what is to be done, where, and what policies are asked.
+//! A parsed native API request: its action, its target, and the equivalent KV request that policies evaluate.
 
 use std::cell::RefCell;
 use std::future::ready;
@@ -29,61 +29,61 @@ use crate::api::native::reading::Reading;
 use crate::api::native::route::{Action, Named};
 use crate::api::native::{elsewhere, read, route, write};
 
-/// A call, checked as far as text goes.
+/// A syntactically valid request.
 #[derive(Debug)]
 pub(super) struct Understood {
-    /// What is to be done.
+    /// The requested action.
     pub(super) action: Action,
-    /// Where.
+    /// The target secret or folder.
     pub place: Place,
-    /// What policies decide about.
+    /// The request that policies evaluate.
     asked: Asked,
-    /// The value that another store gave, until it may be told.
+    /// A value fetched from an external store, held until it may be returned.
     pub(super) held: RefCell<Option<keyward_providers::kv::Value>>,
 }
 
-/// The place of a secret, or of a folder.
+/// The location of a secret or folder.
 #[derive(Debug)]
 pub(super) struct Place {
-    /// The mount; `None` if there is no KV v2 mount of that name, which only a permitted caller is told.
+    /// The mount; `None` if no KV v2 mount has that name, which is revealed only to authorized callers.
     pub mount: Option<Arc<Mount>>,
     /// The mount's name.
     pub(super) name: String,
-    /// The path below it, as the store has it.
+    /// The path within the mount, as stored.
     pub(super) path: String,
-    /// The id that the secret must have, where the request named it by its id.
+    /// The id that the secret must have, if the request addressed it by id.
     pub(super) secret: Option<Id>,
 }
 
-/// The request on a KV version 2 route that a call equals.
+/// The KV v2 request equivalent to a native request.
 #[derive(Debug)]
 struct Asked {
-    /// As in `secret/data/prod/db`.
+    /// For example, `secret/data/prod/db`.
     acl_path: String,
-    /// The path below the mount; that of a folder with its slash.
+    /// The path within the mount, with a trailing slash for a folder.
     secret_path: String,
     route: KvRoute,
     action: keyward_cedar::Action,
 }
 
 impl Place {
-    /// The URI of what is at a path of its mount; `None` if no URI covers that.
+    /// The URI of `path` in this mount; `None` if the path cannot be written as a URI.
     pub(super) fn uri(&self, path: &str) -> Option<String> {
         secret_uri::of(self.mount.as_ref().map_or(OWN_SCHEME, |mount| mount.scheme()), &self.name, path)
     }
 }
 
 impl Understood {
-    /// Whether its secret stands in another store.
+    /// Whether the secret is in an external store.
     pub(super) fn is_elsewhere(&self) -> bool {
         self.place.mount.as_ref().is_some_and(|mount| mount.external_store().is_some())
     }
 
-    /// Understands a request: text first, then the table of mounts, and for an id the path it stands for. What the
-    /// record will say goes into `facts` as soon as it is known.
+    /// Parses a request, then resolves its mount and, for an id, its path. Fills in the audit context as each detail
+    /// becomes known.
     ///
     /// # Errors
-    /// A problem of the text; [`Refusal::Denied`] for an id that stands for nothing.
+    /// The request is malformed; [`Refusal::Denied`] for an unknown id.
     fn parse(worker: &Worker, request: &Request, params: &Params<'_>, facts: &mut Facts) -> Result<Self, Refusal> {
         facts.kind = EventKind::UriRejected;
         let (action, named) = route::read(request, params)?;
@@ -94,7 +94,8 @@ impl Understood {
         let place = match named {
             Named::Id(id) => match place_of(worker, &tables, id)? {
                 Some(place) => place,
-                // A grant replaces the decision. It covers no empty URI, so it is refused as for any other secret.
+                // A grant replaces the policy decision. No grant covers an empty URI, so this fails like any other
+                // mismatch.
                 None if request.presents_grant => {
                     Place { mount: None, name: String::new(), path: String::new(), secret: Some(id) }
                 }
@@ -144,10 +145,10 @@ impl Understood {
     }
 }
 
-/// Understands a request of this face.
+/// Parses a native API request.
 ///
 /// # Errors
-/// As [`Understood::parse`].
+/// See [`NativeRequest::parse`].
 pub(super) fn read(
     worker: &Worker,
     request: &Request,
@@ -211,19 +212,19 @@ impl Call for Understood {
     }
 }
 
-/// The place of the secret with an id. Policies decide about that.
+/// Resolves a secret id to the location that policies are evaluated against.
 fn place_of(worker: &Worker, tables: &Tables, id: Id) -> Result<Option<Place>, Refusal> {
-    #[expect(clippy::disallowed_methods, reason = "an unknown id is refused like one that the caller may not use")]
+    #[expect(clippy::disallowed_methods, reason = "an unknown id is rejected like a forbidden one")]
     let found = lookup::locate(worker, id)?;
     Ok(found.and_then(|(mount, path)| {
         let mount = tables.mounts.iter().find(|known| known.id == mount && known.kind == KV2)?;
         let name = mount.path.strip_suffix('/')?;
-        secret_uri::kv2(name, &path)?; // this API has only secrets with a URI
+        secret_uri::kv2(name, &path)?; // this API serves only secrets that have a URI
         Some(Place { mount: Some(Arc::clone(mount)), name: name.to_owned(), path, secret: Some(id) })
     }))
 }
 
-/// The KV route that policies decide about, and the action that rules do.
+/// The KV route for ACL policies and the action for rules.
 fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_cedar::Action), Refusal> {
     fn of(operation: &impl SecretOperation) -> Option<(KvRoute, keyward_cedar::Action)> {
         Some((*operation.routes().first()?, operation.action()))
@@ -234,7 +235,7 @@ fn route_of(action: &Action, params: &Params<'_>) -> Result<(KvRoute, keyward_ce
         Action::List { .. } => of(&List::Folder),
         _ => write::change_of(action, params).and_then(|change| of(&change)),
     };
-    found.ok_or_else(|| Refusal::internal("a call equals no KV request"))
+    found.ok_or_else(|| Refusal::internal("native request has no equivalent KV request"))
 }
 
 /// Fills in the audit record.
@@ -283,12 +284,12 @@ fn describe_lifecycle(change: &Lifecycle, facts: &mut Facts) -> EventKind {
     kind
 }
 
-/// How the path ends: that of a folder with a slash.
+/// The path suffix: a slash for a folder.
 fn slash(action: &Action, place: &Place) -> &'static str {
     if matches!(action, Action::List { .. }) && !place.path.is_empty() { "/" } else { "" }
 }
 
-/// The parameters of a call under the names that they have on the compatible face.
+/// A request's parameters under their names in the Vault-compatible API.
 struct KvParameters<'a> {
     call: &'a Understood,
     params: &'a Params<'a>,

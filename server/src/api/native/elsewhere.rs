@@ -12,10 +12,10 @@ use keyward_core::pipeline::context::Context;
 use keyward_core::error::Refusal;
 use keyward_secrets::store::SecretStore;
 
-/// Answers a permitted read.
+/// Handles an authorized read.
 ///
 /// # Errors
-/// There is no such secret, version or key; the store does not give it.
+/// The secret, version or key does not exist, or the store fails to return it.
 pub(super) async fn value(context: &Context<'_>, call: &Understood, reading: &Reading) -> Result<Answer, Refusal> {
     let held = call.held.take();
     let value = match held {
@@ -24,7 +24,7 @@ pub(super) async fn value(context: &Context<'_>, call: &Understood, reading: &Re
     };
     let shown =
         std::str::from_utf8(value.data.expose()).ok().filter(|text| reading.key.is_some() || text.starts_with('{'));
-    let shown = shown.ok_or_else(|| Fault::Protocol("its value is no JSON object".into()))?;
+    let shown = shown.ok_or_else(|| Fault::Protocol("its value is not a JSON object".into()))?;
     let version = value.version.as_ref();
     let version = version
         .map(|version| format!(",\"version\":{},\"created\":\"{}\"", version.number, read::moment(version.created)));
@@ -33,10 +33,10 @@ pub(super) async fn value(context: &Context<'_>, call: &Understood, reading: &Re
     Ok(read::answer(context, call, reading, out, version.as_deref().unwrap_or_default(), shown))
 }
 
-/// Fetches the value before a use of a grant is taken, so that none is spent on a failure. The call holds it until then.
+/// Fetches the value into `call` before a grant use is consumed, so that a failure does not spend one.
 ///
 /// # Errors
-/// As [`value`].
+/// See [`value`].
 pub(super) async fn look(context: &Context<'_>, call: &Understood) -> Result<(), Refusal> {
     call.held.replace(Some(fetch(context).await?));
     Ok(())

@@ -1,16 +1,16 @@
-//! The folder that a listing is about, by its URI.
+//! Parses the folder URI of a list request.
 
 use keyward_model::secret_uri::{Form, SecretUri, UriError};
 
 use keyward_core::error::Problem;
 
-/// The scheme, the mount and the path, as the store has it, of a URI that ends with `/`; an empty path is the whole mount.
+/// Splits a URI ending in `/` into scheme, mount and stored path. An empty path means the whole mount.
 ///
 /// # Errors
-/// The problem by its code; an engine that this face does not have.
+/// The URI is invalid, or names an engine that this API does not support.
 pub(super) fn read(uri: &str) -> Result<(String, String, String), Problem> {
     let folder = SecretUri::parse(uri, Form::Prefix).map_err(|error| match error {
-        // What names a key or a version lacks the slash, too: the caller is told what the URI has too much.
+        // A URI with a key or version also lacks the slash; report the extra part instead.
         UriError::TrailingSlashMismatch if uri.contains('#') => Problem::ILLEGAL_FRAGMENT,
         UriError::TrailingSlashMismatch if uri.contains('?') => Problem::AMBIGUOUS_QUERY,
         other => other.into(),
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_read() {
+    fn parses_folder_uris() {
         for (uri, scheme, path) in [
             ("keyward+kv2://secret/", "keyward+kv2", ""),
             ("keyward+kv2://secret/prod/a%20b/", "keyward+kv2", "prod/a b"),

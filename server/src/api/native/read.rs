@@ -1,4 +1,4 @@
-//! What this face tells: values, what is known about a secret, lists.
+//! Read handlers of the native API: values, metadata and lists.
 
 use keyward_kv::{Attribution, Client, SecretRecord, Status, Version};
 use keyward_model::event::Ulid;
@@ -38,8 +38,8 @@ pub(super) fn value(context: &Context<'_>, call: &Understood, reading: &Reading)
     Ok(answer(context, call, reading, out, &told, stored))
 }
 
-/// The answer to a read. `shown` is the JSON text of the value or of its one key; `out` has the first members, `version` those
-/// about the version.
+/// Builds a read response. `value_json` is the JSON of the value or of one key; `out` holds the leading members, and
+/// `version` the version members.
 pub(super) fn answer(
     context: &Context<'_>,
     call: &Understood,
@@ -75,7 +75,7 @@ pub(super) fn answer(
     Answer::new(200, Form::Bare(out))
 }
 
-/// What is told of the decision where a URI names the secret.
+/// Appends the `alias` and `decision_id` members, for reads by URI.
 fn decided(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>) {
     out.extend_from_slice(b",\"alias\":");
     match alias {
@@ -89,13 +89,13 @@ fn decided(out: &mut Vec<u8>, context: &Context<'_>, alias: Option<&str>) {
     out.push(b'"');
 }
 
-/// Adds a member to an object whose last one stands.
+/// Appends a member to a non-empty, unclosed JSON object.
 fn member(out: &mut Vec<u8>, name: &str, json: &str) {
     out.extend_from_slice(format!(",\"{name}\":").as_bytes());
     out.extend_from_slice(json.as_bytes());
 }
 
-/// What the holder of a grant is told after a use.
+/// The grant status returned to its holder after a use.
 fn told(grant: &Grant) -> Value {
     json!({
         "grant_id": grant.name(),
@@ -105,10 +105,10 @@ fn told(grant: &Grant) -> Value {
     })
 }
 
-/// Whether there is a value that may be read: before a use of a grant is taken for it.
+/// Checks that the value is readable, before a grant use is consumed.
 ///
 /// # Errors
-/// As [`value`].
+/// See [`value`].
 pub(super) fn look(context: &Context<'_>, reading: &Reading) -> Result<(), Refusal> {
     resolve(context, reading).map(drop)
 }
@@ -153,13 +153,13 @@ pub(super) fn show(context: &Context<'_>, call: &Understood, view: View) -> Resu
     Ok(Answer::bare(200, &body))
 }
 
-/// Whose a secret is. Where rules know nobody, the label in the custom metadata says it, as it does in older records.
+/// The owning team: the attribute that rules use or, failing that, the custom metadata label, as in older records.
 pub(super) fn owner_team(record: &SecretRecord) -> Option<&String> {
     record.attributes.owner_team.as_ref().or_else(|| record.custom_metadata.get("owner_team"))
 }
 
-/// The secrets and folders in a folder, by name. What has no URI is left out; ids are shown to those who may read the
-/// metadata.
+/// Lists a folder's secrets and subfolders by name. Entries without a URI are omitted; ids are included only if the
+/// caller may read the metadata.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -192,14 +192,14 @@ pub(super) async fn list(
     Ok(Answer::bare(200, &json!({ "secrets": secrets, "prefixes": prefixes, "next": next })))
 }
 
-/// A moment on this face: UTC with milliseconds.
+/// Formats a timestamp as UTC with milliseconds.
 pub(super) fn moment(at: Timestamp) -> String {
     let millis = at.0.rem_euclid(1_000_000_000) / 1_000_000;
     let second = Timestamp(at.seconds().saturating_mul(1_000_000_000)).rfc3339();
     format!("{}.{millis:03}Z", second.trim_end_matches('Z'))
 }
 
-/// The version that a call reads, with its value. A pinned read never falls back to another version.
+/// Resolves the requested version and its value. A pinned read never falls back to another version.
 fn resolve(context: &Context<'_>, reading: &Reading) -> Result<(SecretRecord, Version, SecretBytes), Refusal> {
     let FoundVersion { record, version, value } = SecretStore::read_version(&context.authorization::<Read>()?)?;
     let now = context.worker.app.barrier.judged_at();
@@ -243,7 +243,7 @@ fn described(version: &Version, now: Timestamp) -> Value {
     out
 }
 
-/// Who did something, and what.
+/// The actor and operation behind a change, as JSON.
 fn attribution(by: &Attribution) -> Value {
     let mut out = json!({ "actor": by.actor, "clientId": by.client.id(), "operation": by.deed.name() });
     if let Client::Entity(id) = by.client {

@@ -1,4 +1,4 @@
-//! Which value a request reads, and what for.
+//! Parameters of a value read.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -13,24 +13,24 @@ use crate::api::input::{Members, invalid};
 use crate::api::native::call::Place;
 use crate::api::native::route::Named;
 
-/// What is read of a secret.
+/// The part of a secret to read, and the purpose.
 #[derive(Debug)]
 pub(super) struct Reading {
     /// The version.
     pub(super) pick: VersionSelector,
-    /// One entry of the value; `None` for all.
+    /// One key of the value; `None` for the whole value.
     pub(super) key: Option<String>,
-    /// What for.
+    /// The declared purpose.
     pub(super) purpose: Option<String>,
-    /// The canonical URI of all that, where the request gave it.
+    /// The canonical URI, if the request gave one.
     pub(super) uri: Option<String>,
 }
 
 impl Reading {
-    /// Reads the members of a body that has a `uri`, which names everything.
+    /// Parses a body whose `uri` names the secret, key and version.
     ///
     /// # Errors
-    /// A member says again what the URI says; the URI is not canonical.
+    /// Another member duplicates part of the URI, or the URI is not canonical.
     pub(super) fn by_uri(uri: &str, body: Members<'_>) -> Result<(Self, Named), Refusal> {
         if body.get("version").or_else(|| body.get("alias")).is_some() {
             return Err(Refusal::explained(
@@ -54,7 +54,7 @@ impl Reading {
         Ok((Self { pick, key, purpose: input::purpose(body)?, uri: Some(uri.to_string()) }, Named::Uri(uri)))
     }
 
-    /// What rules look at, and what a grant must be for.
+    /// The read as rules see it, and as a grant must match it.
     pub(super) fn wanted(&self, place: &Place) -> Wanted<'_> {
         let (version, alias) = match &self.pick {
             VersionSelector::Current => (None, Some("current")),
@@ -65,14 +65,14 @@ impl Reading {
         Wanted { uri, purpose: self.purpose.as_deref(), key: self.key.as_deref(), version, alias }
     }
 
-    /// The canonical URI of what is read at `place`.
+    /// The canonical URI of this read at `location`.
     fn spelled(&self, place: &Place) -> String {
         let mut uri = place.uri(&place.path).unwrap_or_default();
         if let Some(key) = &self.key {
             uri.push('#');
             secret_uri::escape(key, &mut uri);
         }
-        // To write to a text does not fail.
+        // Writing to a `String` cannot fail.
         let _ = match &self.pick {
             VersionSelector::Number(number) => write!(uri, "?version={number}"),
             VersionSelector::Alias(name) if name != "current" => write!(uri, "?alias={name}"),
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_value_has_one_uri_however_it_is_named() {
+    fn path_and_uri_addressing_give_the_same_uri() {
         let place = Place { mount: None, name: "secret".into(), path: "prod/my app".into(), secret: None };
         for (pick, key, uri) in [
             (VersionSelector::Current, None, ""),

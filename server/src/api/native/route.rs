@@ -1,4 +1,4 @@
-//! Which endpoint a request means, and its arguments, checked one by one. Text only.
+//! Routes a native API request to an action and validates its arguments. Syntax only; no state is read.
 
 use std::collections::BTreeMap;
 
@@ -23,33 +23,33 @@ use crate::api::input::Members;
 use crate::api::input::Query;
 use crate::api::input::invalid;
 
-/// Where secrets are whose mount is not named.
+/// The mount used when a request names none.
 const MOUNT_DEFAULT: &str = "secret";
-/// The longest team, strategy or key, in bytes.
+/// Maximum length of a team, strategy or key, in bytes.
 const WORD_BYTES_MAX: usize = 128;
-/// Entries on a page of a list, at most and by default.
+/// Maximum and default number of entries per page.
 const PAGE_MAX: usize = 1000;
-/// The longest cursor, in bytes.
+/// Maximum cursor length, in bytes.
 const CURSOR_BYTES_MAX: usize = 1024;
 
-/// What can be done, with its arguments.
+/// An action with its arguments.
 #[derive(Debug)]
 pub(super) enum Action {
-    /// A secret without versions; what rules ask of it, and the labels in its custom metadata.
+    /// Creates a secret without versions, with the given attributes and custom metadata.
     Create(Attributes, BTreeMap<String, String>),
-    /// A version; the value stays in the body.
+    /// Writes a version. The value stays in the request body.
     Write { status: Status, expected: Option<u64> },
-    /// The value of a version, or one key of it.
+    /// Reads the value of a version, or one key of it.
     Read(Reading),
-    /// What is known about a secret.
+    /// Reads a secret's metadata.
     Show(View),
-    /// The names in a folder.
+    /// Lists a folder.
     List { after: String, limit: usize },
-    /// A change of aliases, of the status of versions, or of attributes.
+    /// Changes aliases, version status or attributes.
     Lifecycle(Lifecycle),
 }
 
-/// Which part of what is known.
+/// The part of the metadata to return.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum View {
     /// The secret itself.
@@ -60,7 +60,7 @@ pub(super) enum View {
     Aliases,
 }
 
-/// How a request names its place.
+/// How a request addresses its target.
 pub(super) enum Named {
     /// By its id.
     Id(Id),
@@ -72,10 +72,10 @@ pub(super) enum Named {
     Uri(SecretUri),
 }
 
-/// Reads method, path, query and body.
+/// Parses the method, path, query and body.
 ///
 /// # Errors
-/// A problem of the text; no such endpoint.
+/// The request is malformed, or matches no endpoint.
 pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Named), Refusal> {
     let segments: Vec<&str> = request.path.split('/').skip(1).collect();
     let query: &str = &request.query;
@@ -119,11 +119,11 @@ pub(super) fn read(request: &Request, params: &Params<'_>) -> Result<(Action, Na
 }
 
 const CREATE_FIELDS: [&str; 6] = ["environment", "path", "ownerTeam", "rotationStrategy", "classification", "mount"];
-/// What a team is.
-const TEAM: &str = "`ownerTeam` must be a text of 1 to 128 bytes";
+/// Error message for an invalid `ownerTeam`.
+const TEAM: &str = "`ownerTeam` must be a string of 1 to 128 bytes";
 const READ_FIELDS: [&str; 8] = ["uri", "environment", "path", "secretId", "alias", "version", "key", "purpose"];
 
-/// The members of a body, where the query must be empty.
+/// Checks the body's members and requires an empty query.
 fn members<'a>(params: &'a Params<'_>, known: &[&str], query: &str) -> Result<Members<'a>, Refusal> {
     Query::read(query, &[])?;
     Members::of(params.body(), known)
@@ -132,7 +132,7 @@ fn members<'a>(params: &'a Params<'_>, known: &[&str], query: &str) -> Result<Me
 fn list(query: &str) -> Result<(Action, String), Refusal> {
     let query = Query::read(query, &["prefix", "after", "limit"])?;
     let prefix =
-        query.get("prefix").ok_or_else(|| invalid("`prefix` must be the URI of a folder, with a slash at its end"))?;
+        query.get("prefix").ok_or_else(|| invalid("`prefix` must be the URI of a folder, with a trailing slash"))?;
     let limit = match query.get("limit") {
         None => PAGE_MAX,
         Some(text) => {
@@ -142,19 +142,19 @@ fn list(query: &str) -> Result<(Action, String), Refusal> {
     };
     let after = query.get("after").unwrap_or_default();
     if after.len() > CURSOR_BYTES_MAX {
-        return Err(invalid("`after` must be the `next` of the page before"));
+        return Err(invalid("`after` must be the `next` value of the previous page"));
     }
     Ok((Action::List { after: after.to_owned(), limit }, prefix.to_owned()))
 }
 
 fn create(body: Members<'_>) -> Result<(Action, Named), Refusal> {
     let team = word(body, "ownerTeam", TEAM)?;
-    let strategy = word(body, "rotationStrategy", "`rotationStrategy` must be a text of 1 to 128 bytes")?;
+    let strategy = word(body, "rotationStrategy", "`rotationStrategy` must be a string of 1 to 128 bytes")?;
     let classification =
         body.get("classification").map_or(Ok(Attributes::UNSET.classification), |_| classification(body))?;
     let mount = match body.get("mount").map(|raw| raw.text()) {
         None => MOUNT_DEFAULT,
-        // A mount's name needs no escapes, so it stands in the body as it is.
+        // Mount names need no JSON escapes, so the raw text can be used.
         Some(text) => text
             .strip_prefix('"')
             .and_then(|text| text.strip_suffix('"'))
@@ -181,14 +181,14 @@ fn read_by_body(body: Members<'_>) -> Result<(Action, Named), Refusal> {
     if let Some(uri) = body.text("uri", "`uri` must be the URI of a secret")? {
         return Reading::by_uri(&uri, body).map(|(reading, named)| (Action::Read(reading), named));
     }
-    let name = body.text("alias", "`alias` must be a text")?;
+    let name = body.text("alias", "`alias` must be a string")?;
     let pick = match (body.get("version"), name) {
         (Some(_), Some(_)) => return Err(Refusal::Problem(Problem::VERSION_ALIAS_CONFLICT)),
         (Some(raw), None) => VersionSelector::Number(input::version(raw.text())?),
         (None, Some(name)) => VersionSelector::Alias(input::alias(&name)?),
         (None, None) => VersionSelector::Current,
     };
-    let key = key(body.text("key", "`key` must be a text")?.as_deref())?;
+    let key = key(body.text("key", "`key` must be a string")?.as_deref())?;
     let named = match body.text("secretId", "`secretId` must be the id of a secret")? {
         None => Named::Path { mount: MOUNT_DEFAULT.to_owned(), path: path_of(body)? },
         Some(_) if body.get("environment").is_some() || body.get("path").is_some() => {
@@ -199,7 +199,7 @@ fn read_by_body(body: Members<'_>) -> Result<(Action, Named), Refusal> {
     Ok((Action::Read(Reading { pick, key, purpose: input::purpose(body)?, uri: None }), named))
 }
 
-/// What is asked of a secret that is named by its id; `rest` are the segments after it.
+/// Parses an action on a secret addressed by id; `rest` holds the path segments after the id.
 fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action, Refusal> {
     let query: &str = &request.query;
     let body = |known: &[&str]| members(params, known, query);
@@ -217,7 +217,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
             let name = input::alias(name)?;
             let query = Query::read(query, &["expectedVersion"])?;
             let version = query.get("expectedVersion");
-            let version = version.ok_or_else(|| invalid("`expectedVersion` must say where the alias points now"))?;
+            let version = version.ok_or_else(|| invalid("`expectedVersion` must be the version that the alias currently points to"))?;
             let expected = Expected { version: Some(input::version(version)?), revision: revision(request)? };
             Lifecycle::RemoveAlias { name, expected }
         }
@@ -262,7 +262,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
 fn write(body: Members<'_>) -> Result<Action, Refusal> {
     match body.get("value").map(|raw| raw.kind()) {
         Some(Json::String | Json::Object) => {}
-        _ => return Err(invalid("`value` must be a text or an object")),
+        _ => return Err(invalid("`value` must be a string or an object")),
     }
     let status = match body.text("status", "`status` must be \"PENDING\" or \"CURRENT\"")?.as_deref() {
         Some("PENDING") => Status::Pending,
@@ -275,7 +275,7 @@ fn write(body: Members<'_>) -> Result<Action, Refusal> {
 }
 
 fn point(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle, Refusal> {
-    let version = body.version("version", "`version` must be the number of a version")?;
+    let version = body.version("version", "`version` must be a version number")?;
     let why =
         "`expectedPreviousVersion` must be given: the version that the alias points to, or null if it does not exist";
     let expected =
@@ -283,13 +283,13 @@ fn point(request: &Request, body: Members<'_>, name: String) -> Result<Lifecycle
     let demote = match body.get("demote") {
         None => Demote::Previous(None),
         Some(raw) if raw.string().as_deref() == Some("disable") && name == "current" => Demote::Disable,
-        Some(_) => return Err(invalid("`demote` is \"disable\", and only where `current` moves")),
+        Some(_) => return Err(invalid("`demote` must be \"disable\", and applies only to the alias `current`")),
     };
     let demote = (name == "current").then_some(demote);
     Ok(Lifecycle::SetAlias { name, version, expected, demote })
 }
 
-/// The revision in `If-Match`, which stands in quotes.
+/// Parses the quoted revision in `If-Match`.
 fn revision(request: &Request) -> Result<Option<u64>, Refusal> {
     let mut values = request.headers.get_all(header::IF_MATCH).iter();
     let Some(value) = values.next() else { return Ok(None) };
@@ -303,7 +303,7 @@ fn revision(request: &Request) -> Result<Option<u64>, Refusal> {
 
 /// The members `environment` and `path`, decoded.
 fn path_of(body: Members<'_>) -> Result<String, Refusal> {
-    let why = "`environment` must be one segment that is neither an id nor a word of KV v2's own paths";
+    let why = "`environment` must be one segment that is neither an id nor a reserved KV v2 path segment";
     let environment = body.text("environment", why)?.ok_or_else(|| invalid(why))?;
     if environment.contains('/') || YIELDED.contains(&environment.as_ref()) || Id::from_uuid(&environment).is_some() {
         return Err(invalid(why));
@@ -322,7 +322,7 @@ fn word(body: Members<'_>, name: &str, why: &'static str) -> Result<String, Refu
 fn key(name: Option<&str>) -> Result<Option<String>, Refusal> {
     match name {
         Some(name) if name.is_empty() || name.len() > WORD_BYTES_MAX => {
-            Err(invalid("`key` must be a text of 1 to 128 bytes"))
+            Err(invalid("`key` must be a string of 1 to 128 bytes"))
         }
         other => Ok(other.map(str::to_owned)),
     }

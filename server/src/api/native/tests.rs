@@ -1,4 +1,4 @@
-//! The native face over HTTP, against a whole node.
+//! End-to-end tests of the native API over HTTP.
 
 mod attributes;
 
@@ -17,14 +17,14 @@ use crate::boot::{self, Dev, Running};
 use keyward_node::config::Config;
 use keyward_node::config::Tls;
 
-/// A node with its folder; stops when dropped.
+/// A node with its data directory. Stops when dropped.
 struct Server {
     address: SocketAddr,
     running: Option<Running>,
     folder: tempfile::TempDir,
 }
 
-/// An answer: status, head and body; `Null` where the body is empty.
+/// A response. `body` is `Null` if it is empty.
 #[derive(Debug)]
 struct Got {
     status: u16,
@@ -49,7 +49,7 @@ impl Server {
         Self::start(Some(&Dev { root_token: Some("root".into()) }))
     }
 
-    /// One exchange, with a header block of one's own.
+    /// Sends a request with custom headers.
     fn raw(&self, method: &str, target: &str, head: &str, body: &str) -> Got {
         let mut stream = TcpStream::connect(self.address).unwrap();
         let length = body.len();
@@ -64,7 +64,7 @@ impl Server {
         Got { status, head: head.to_lowercase(), body: serde_json::from_str(body).unwrap_or_default() }
     }
 
-    /// One exchange with a token and a JSON body.
+    /// Sends a request with a token and a JSON body.
     fn call(&self, token: &str, method: &str, target: &str, body: &Value) -> Got {
         let text = if body.is_null() { String::new() } else { body.to_string() };
         let head = format!("x-vault-token: {token}\r\ncontent-type: application/json\r\n");
@@ -75,7 +75,7 @@ impl Server {
         self.call("root", method, target, body)
     }
 
-    /// As root; the answer must have this status.
+    /// Sends a request as root and asserts the status.
     #[track_caller]
     fn good(&self, status: u16, method: &str, target: &str, body: &Value) -> Value {
         let got = self.root(method, target, body);
@@ -83,7 +83,7 @@ impl Server {
         got.body
     }
 
-    /// As root; the answer must be the problem with this code.
+    /// Sends a request as root and asserts the problem code.
     #[track_caller]
     fn bad(&self, code: &str, method: &str, target: &str, body: &Value) -> Value {
         let got = self.root(method, target, body);
@@ -93,7 +93,7 @@ impl Server {
         got.body
     }
 
-    /// A secret at `prod/<path>`; gives the target of its own resource.
+    /// Creates a secret at `prod/<path>` and returns its resource path.
     #[track_caller]
     fn secret(&self, path: &str) -> String {
         let made = self.good(201, "POST", "secrets", &new_secret(path));
@@ -106,7 +106,7 @@ impl Server {
         self.good(201, "POST", &format!("{secret}/versions"), &body)["version"].as_u64().unwrap()
     }
 
-    /// A token with a policy.
+    /// Creates a token with the given policy.
     fn token(&self, name: &str, policy: &str) -> String {
         self.good(204, "POST", &format!("sys/policies/acl/{name}"), &json!({ "policy": policy }));
         let made =
@@ -114,7 +114,7 @@ impl Server {
         made["auth"]["client_token"].as_str().unwrap().to_owned()
     }
 
-    /// Stops the node; gives its audit records.
+    /// Stops the node and returns its audit records.
     fn stop(mut self) -> String {
         assert!(self.running.take().unwrap().stop());
         let mut out = String::new();
@@ -147,7 +147,7 @@ fn new_secret(path: &str) -> Value {
 }
 
 #[test]
-fn a_secret_lives_through_all_its_states() {
+fn full_secret_lifecycle() {
     let server = Server::dev();
     let made = server.good(201, "POST", "secrets", &new_secret("app/db"));
     assert_eq!(made["uri"], "keyward+kv2://secret/prod/app/db");
@@ -170,7 +170,7 @@ fn a_secret_lives_through_all_its_states() {
     );
     assert_eq!(read["secretId"], id);
 
-    // The pending one is read by its number or an alias of one's own, promoted, and rolled back.
+    // The pending version is read by number or custom alias, promoted, and rolled back.
     let key = server.good(200, "GET", "secrets/prod/app/db?version=2&key=user", &Value::Null);
     assert_eq!((&key["value"], &key["data"]), (&json!("u"), &Value::Null));
     server.bad("SECRET_KEY_NOT_FOUND", "GET", "secrets/prod/app/db?key=user", &Value::Null);
@@ -205,7 +205,7 @@ fn a_secret_lives_through_all_its_states() {
     server.bad("SECRET_VERSION_DISABLED", "GET", "secrets/prod/app/db", &Value::Null);
     assert_eq!(server.good(200, "POST", &status(1, "enable"), &Value::Null)["status"], "CURRENT");
 
-    // What is known of it.
+    // Metadata.
     let shown = server.good(200, "GET", &secret, &Value::Null);
     assert_eq!((&shown["ownerTeam"], &shown["classification"]), (&json!("payments"), &json!(2)));
     assert_eq!((&shown["currentVersion"], &shown["newestVersion"]), (&json!(1), &json!(2)));
@@ -226,7 +226,7 @@ fn a_secret_lives_through_all_its_states() {
     server.good(204, "POST", &format!("{secret}/undelete"), &Value::Null);
     assert_eq!(server.good(200, "GET", "secrets/prod/app/db", &Value::Null)["data"]["value"], "one");
 
-    // None of it stands in the audit by name or value; all of it by kind.
+    // The audit log has every event kind, but no names or values.
     let audit = server.stop();
     for kind in [
         "SECRET_CREATED",
@@ -241,7 +241,7 @@ fn a_secret_lives_through_all_its_states() {
         "SECRET_ERROR",
     ] {
         let record = audit.lines().find(|line| line.contains(&format!("\"{kind}\"")));
-        let record = record.unwrap_or_else(|| panic!("{kind} is not in the audit"));
+        let record = record.unwrap_or_else(|| panic!("{kind} is not in the audit log"));
         assert!(record.contains("\"channel\":\"native\"") && record.contains("\"resource_ref\":\"rr1."), "{record}");
     }
     let pending = audit.lines().find(|line| line.contains("\"version_status\":\"PENDING\"")).unwrap();
@@ -251,9 +251,9 @@ fn a_secret_lives_through_all_its_states() {
 }
 
 #[test]
-fn both_faces_work_on_one_secret() {
+fn native_and_kv_apis_share_secrets() {
     let server = Server::dev();
-    // Made here, read there.
+    // Created through the native API, read through KV v2.
     let secret = server.secret("a");
     server.version(&secret, "one", "CURRENT");
     let read = |query: &str| server.root("GET", &format!("secret/data/prod/a{query}"), &Value::Null);
@@ -261,7 +261,7 @@ fn both_faces_work_on_one_secret() {
     assert_eq!(there.body["data"]["data"], json!({ "value": "one" }));
     assert_eq!(there.body["data"]["metadata"]["custom_metadata"]["owner_team"], "payments");
 
-    // A pending version is seen by no unversioned read of either face.
+    // Unversioned reads never see a pending version, in either API.
     assert_eq!(server.version(&secret, "two", "PENDING"), 2);
     assert_eq!(read("").body["data"]["metadata"]["version"], 1);
     assert_eq!(server.good(200, "GET", "secrets/prod/a", &Value::Null)["version"], 1);
@@ -276,40 +276,40 @@ fn both_faces_work_on_one_secret() {
     );
     assert_eq!(read("?alias=blue").body["data"]["data"]["value"], "two");
 
-    // A write there makes a version that is current, and `cas` counts from what a reader sees.
+    // A KV v2 write becomes current, and `cas` refers to the version that readers see.
     let write = json!({ "data": { "value": "three" }, "options": { "cas": 1 } });
     assert_eq!(server.good(200, "POST", "secret/data/prod/a", &write)["data"]["version"], 3);
     assert_eq!(server.good(200, "GET", "secrets/prod/a", &Value::Null)["version"], 3);
     assert_eq!(server.good(200, "GET", "secrets/prod/a?alias=previous", &Value::Null)["version"], 1);
 
-    // Disabled: there is nothing there for either.
+    // A disabled version is unreadable in both APIs.
     server.good(200, "POST", &format!("{secret}/versions/1/disable"), &Value::Null);
     assert_eq!(read("?version=1").status, 404);
     assert_eq!(read("?alias=previous").status, 404);
     assert_eq!(server.root("GET", "secrets/prod/a?version=1", &Value::Null).status, 410);
 
-    // Rolled back there, seen here.
+    // A KV v2 rollback is visible in the native API.
     server.good(200, "POST", &format!("{secret}/versions/1/enable"), &Value::Null);
     let back = json!({ "alias": "current", "version": 1, "expected_previous_version": 3 });
     server.good(204, "POST", "secret/aliases/prod/a", &back);
     assert_eq!(server.good(200, "GET", "secrets/prod/a", &Value::Null)["data"]["value"], "one");
     assert_eq!(read("").body["data"]["data"]["value"], "one");
 
-    // Made there, found here, by its id, too.
+    // Created through KV v2, found through the native API by path and by id.
     server.good(200, "POST", "secret/data/prod/b%20c", &json!({ "data": { "k": "v" } }));
     let found = server.good(200, "GET", "secrets/prod/b%20c?key=k", &Value::Null);
     assert_eq!((&found["value"], &found["uri"]), (&json!("v"), &json!("keyward+kv2://secret/prod/b%20c")));
     let id = found["secretId"].as_str().unwrap();
     assert_eq!(server.good(200, "GET", &format!("secrets/{id}"), &Value::Null)["ownerTeam"], Value::Null);
 
-    // Removed there, and the id stands for nothing any more.
+    // After deletion through KV v2, the id no longer resolves.
     server.good(204, "DELETE", "secret/metadata/prod/b%20c", &Value::Null);
     server.bad("ACCESS_DENIED", "GET", &format!("secrets/{id}"), &Value::Null);
     server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/b%20c", &Value::Null);
 }
 
 #[test]
-fn of_two_promotions_with_one_expectation_one_wins() {
+fn only_one_concurrent_promotion_wins() {
     let server = Server::dev();
     let secret = server.secret("raced");
     let mut current = server.version(&secret, "first", "CURRENT");
@@ -378,14 +378,14 @@ fn aliases_move_by_compare_and_swap() {
         server.good(200, "POST", &alias(&format!("a{n}")), &point(1, Value::Null));
     }
     server.bad("INVALID_FIELD", "POST", &alias("a8"), &point(1, Value::Null));
-    // A compromised version is put out of use in the same step.
+    // A compromised version is disabled in the same step.
     let compromised = json!({ "version": 2, "expectedPreviousVersion": 1, "demote": "disable" });
     server.good(200, "POST", &alias("current"), &compromised);
     server.bad("SECRET_VERSION_DISABLED", "GET", "secrets/prod/aliased?version=1", &Value::Null);
 }
 
 #[test]
-fn one_policy_speaks_for_both_faces() {
+fn one_policy_covers_both_apis() {
     let server = Server::dev();
     let secret = server.secret("held");
     server.version(&secret, "1", "CURRENT");
@@ -395,7 +395,7 @@ fn one_policy_speaks_for_both_faces() {
     let write = json!({ "value": "x", "status": "PENDING", "expected_version": null });
     let created = json!({ "environment": "prod", "path": "held2", "ownerTeam": "t", "rotationStrategy": "s" });
     let nothing = Value::Null;
-    // What each call needs, and its own target.
+    // Each request, with the ACL path and capability that it needs.
     let calls: [(&str, String, &Value, &str, &str); 12] = [
         ("GET", "secrets/prod/held".into(), &nothing, "secret/data/prod/held", "read"),
         ("GET", secret.clone(), &nothing, "secret/metadata/prod/held", "read"),
@@ -412,7 +412,7 @@ fn one_policy_speaks_for_both_faces() {
     ];
     let nobody = server.token("nobody", "path \"secret/data/other\" { capabilities = [\"read\"] }");
     for (i, (method, target, body, path, capability)) in calls.into_iter().enumerate() {
-        // Without the capability: the same answer whether or not the thing exists.
+        // Without the capability, the response is the same whether or not the target exists.
         let denied = server.call(&nobody, method, &target, body);
         assert_eq!((denied.status, &denied.body["code"]), (403, &json!("ACCESS_DENIED")), "{method} {target}");
         assert_eq!(denied.body["detail"], Value::Null);
@@ -425,7 +425,7 @@ fn one_policy_speaks_for_both_faces() {
             got
         };
         assert_eq!((absent.status, same(absent.body)), (denied.status, same(denied.body)), "{method} {elsewhere}");
-        // Every other capability on that path, and that one on other paths, does not help.
+        // Other capabilities on that path, and that capability on other paths, are not enough.
         let others: Vec<&str> =
             ["create", "read", "update", "delete", "list"].into_iter().filter(|other| *other != capability).collect();
         let wrong = format!(
@@ -433,19 +433,19 @@ fn one_policy_speaks_for_both_faces() {
         );
         let wrong = server.token(&format!("wrong-{i}"), &wrong);
         assert_eq!(server.call(&wrong, method, &target, body).status, 403, "{method} {target}");
-        // That one does.
+        // That capability on that path is.
         let right =
             server.token(&format!("right-{i}"), &format!("path \"{path}\" {{ capabilities = [\"{capability}\"] }}"));
         let done = server.call(&right, method, &target, body);
         assert!((200..300).contains(&done.status), "{method} {target}: {}", done.body);
     }
-    // An id that stands for nothing is refused to everybody alike.
+    // An unknown id is denied to every caller, including root.
     server.bad("ACCESS_DENIED", "GET", unknown, &Value::Null);
-    // Where an alias points is told to those who may read the metadata.
+    // The alias's actual version is revealed only to callers who may read the metadata.
     let mover = server.token("mover", "path \"secret/aliases/prod/*\" { capabilities = [\"update\"] }");
     let moved = server.call(&mover, "POST", &format!("{secret}/aliases/current"), &point);
     assert_eq!((moved.status, moved.body.get("actual")), (409, None));
-    // A policy that pins what may be written counts here, too.
+    // Parameter constraints apply to the native API too.
     let pinned = "path \"secret/data/prod/held\" { capabilities = [\"update\", \"read\"]\n required_parameters = [\"options\"] }";
     let pinned = server.token("pinned", pinned);
     assert_eq!(server.call(&pinned, "POST", &format!("{secret}/versions"), &write).status, 403);
@@ -455,7 +455,7 @@ fn one_policy_speaks_for_both_faces() {
 }
 
 #[test]
-fn requests_are_read_strictly() {
+fn requests_are_parsed_strictly() {
     let server = Server::dev();
     let secret = server.secret("strict");
     let versions = format!("{secret}/versions");
@@ -528,7 +528,7 @@ fn requests_are_read_strictly() {
         body[field] = value;
         server.bad(code, "POST", "secrets", &body);
     }
-    server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/fields", &Value::Null); // none of them made it
+    server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/fields", &Value::Null); // none of them created it
 
     // Credentials.
     let none = server.raw("GET", "secrets/prod/strict", "", "");
@@ -538,7 +538,7 @@ fn requests_are_read_strictly() {
     assert_eq!((wrong.status, &wrong.body["code"]), (401, &json!("INVALID_TOKEN")));
     assert!(wrong.head.contains("www-authenticate: bearer error=\"invalid_token\""));
 
-    // Nothing that was sent comes back in a refusal.
+    // Errors never echo the request.
     let got = server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/canary-name?key=canary-key", &Value::Null);
     assert!(!got.to_string().contains("canary"));
     assert_eq!(got["type"], "urn:keyward:error:SECRET_NOT_FOUND");
@@ -576,7 +576,7 @@ fn folders_are_listed_in_pages() {
         }
     }
     assert_eq!(seen, "a b c/ ");
-    // Names to one who may list, ids to one who may read the metadata.
+    // `list` reveals names; ids require `read` on the metadata.
     let lister = server.token("lister", "path \"secret/metadata/prod/\" { capabilities = [\"list\"] }");
     let names = server.call(&lister, "GET", "secrets?prefix=keyward+kv2://secret/prod/", &Value::Null).body;
     assert_eq!(uris(&names, "secrets").len(), 2);
@@ -594,7 +594,7 @@ fn a_mount_called_secrets_keeps_its_paths() {
     assert_eq!(server.good(200, "GET", "secrets/data/app", &Value::Null)["data"]["data"], json!({ "a": "b" }));
     assert_eq!(server.good(200, "LIST", "secrets/metadata/", &Value::Null)["data"]["keys"], json!(["app"]));
     assert_eq!(server.root("GET", "secrets/aliases/app", &Value::Null).status, 200);
-    // And the native routes reach it like any other.
+    // The native routes reach it like any other mount.
     let mut body = new_secret("app");
     body["mount"] = json!("secrets");
     assert_eq!(server.good(201, "POST", "secrets", &body)["uri"], "keyward+kv2://secrets/prod/app");
@@ -603,15 +603,15 @@ fn a_mount_called_secrets_keeps_its_paths() {
     let id = list["secrets"][0]["secretId"].as_str().unwrap();
     let read = json!({ "secretId": id, "key": "a" });
     assert_eq!(server.good(200, "POST", "secrets/read", &read)["value"], "b");
-    server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/app", &Value::Null); // the default mount is another
-    // Its secrets stay what they are when it moves.
+    server.bad("SECRET_NOT_FOUND", "GET", "secrets/prod/app", &Value::Null); // not the default mount
+    // Secret ids survive a remount.
     let moved = json!({ "from": "secrets", "to": "moved" });
     assert_eq!(server.root("POST", "sys/remount", &moved).status, 200);
     assert_eq!(server.good(200, "GET", &format!("secrets/{id}"), &Value::Null)["uri"], "keyward+kv2://moved/app");
 }
 
 #[test]
-fn versions_are_kept_for_a_while_before_they_can_be_destroyed() {
+fn versions_cannot_be_destroyed_during_retention() {
     let server = Server::start(None);
     let made = server.raw("POST", "sys/init", "content-type: application/json\r\n", "{}");
     let token = made.body["root_token"].as_str().unwrap();
@@ -633,7 +633,7 @@ fn versions_are_kept_for_a_while_before_they_can_be_destroyed() {
 }
 
 #[test]
-fn a_last_use_is_spent_by_a_refused_call_too() {
+fn denied_request_consumes_last_token_use() {
     let server = Server::dev();
     let policy = "path \"secret/data/prod/*\" { capabilities = [\"read\"] }";
     server.good(204, "POST", "sys/policies/acl/once", &json!({ "policy": policy }));
@@ -648,7 +648,7 @@ fn a_last_use_is_spent_by_a_refused_call_too() {
 }
 
 #[test]
-fn versions_say_who_made_deleted_and_destroyed_them() {
+fn versions_record_who_created_deleted_and_destroyed_them() {
     let server = Server::dev();
     let ask = json!({ "policies": ["root"], "display_name": "ann", "ttl": "1h" });
     let made = server.good(200, "POST", "auth/token/create", &ask);

@@ -1,4 +1,4 @@
-//! Changes through the native API: the change that a call means, and its answer.
+//! Write handlers of the native API: maps an action to a change and builds the response.
 
 use keyward_kv::{Attributes, KvError, LifecycleError, SecretRecord, Status, to_stored};
 use keyward_wire::answer::Answer;
@@ -21,7 +21,7 @@ use keyward_secrets::store::Applied;
 use keyward_secrets::store::ChangeError;
 use keyward_secrets::store::SecretStore;
 
-/// The change that an action means; `None` for a read.
+/// The change for an action; `None` for a read.
 pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> {
     Some(match action {
         Action::Read(_) | Action::Show(_) | Action::List { .. } => return None,
@@ -34,10 +34,10 @@ pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> 
     })
 }
 
-/// Makes the change in one command. One that changes nothing writes nothing.
+/// Applies the change in one command. A no-op writes nothing.
 ///
 /// # Errors
-/// No such secret or version; a compare-and-swap fails; the status of a version does not allow it.
+/// The secret or version does not exist, a compare-and-swap fails, or the version's status forbids the change.
 pub(super) async fn apply(context: &Context<'_>, call: &Understood) -> Result<Answer, Refusal> {
     let authorization = context.authorization::<Change>()?;
     let render = |Applied { record, versions }| {
@@ -47,9 +47,9 @@ pub(super) async fn apply(context: &Context<'_>, call: &Understood) -> Result<An
     let apply = |draft: &mut keyward_state::Draft<'_>| {
         SecretStore::apply(draft, &authorization).map_err(|error| match error {
             ChangeError::Missing => Refusal::Problem(Problem::SECRET_NOT_FOUND),
-            ChangeError::Exists => Refusal::explained(Problem::CAS_MISMATCH, "there is a secret at this path already"),
+            ChangeError::Exists => Refusal::explained(Problem::CAS_MISMATCH, "a secret already exists at this path"),
             ChangeError::Kv(KvError::CasRequired) => {
-                invalid("`expected_version` must be a number: this secret or mount demands it")
+                invalid("`expected_version` must be a number: this secret or mount requires check-and-set")
             }
             ChangeError::Kv(KvError::CasMismatch) => Refusal::Problem(Problem::CAS_MISMATCH),
             ChangeError::Lifecycle(error) => refused(&error, || authorization.may(&ReadMetadata)),
@@ -91,7 +91,7 @@ fn answer(call: &Understood, change: &Change, record: &SecretRecord, added: Opti
     }
 }
 
-/// Why the life cycle does not allow a change. Only callers who may read the metadata learn where an alias points.
+/// Converts a lifecycle error. Only callers who may read the metadata learn where an alias points.
 fn refused(error: &LifecycleError, may_read_metadata: impl FnOnce() -> bool) -> Refusal {
     let conflict = |text| Refusal::explained(Problem::VERSION_STATE_CONFLICT, text);
     match error {
@@ -106,7 +106,7 @@ fn refused(error: &LifecycleError, may_read_metadata: impl FnOnce() -> bool) -> 
         LifecycleError::Deleted => conflict("the version is deleted: undelete it first"),
         LifecycleError::Referenced => conflict("an alias points to the version: move it first"),
         LifecycleError::Retained { .. } => {
-            conflict("the version must be kept a while yet: `lifecycle.retention_min_s` says how long")
+            conflict("the version is still in its retention period: see `lifecycle.retention_min_s`")
         }
         LifecycleError::AliasMismatch { actual } if may_read_metadata() => {
             Refusal::Explained(Problem::ALIAS_CAS_MISMATCH, Detail::Actual(*actual))

@@ -1,4 +1,4 @@
-//! Drafts, and what puts them in force and takes them back.
+//! Handlers that create, activate and withdraw drafts, and roll back rules.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::check::{self, Checked};
 use super::{look, may_change, number, pv};
 use crate::api::input::{Members, invalid};
 
-/// The longest reason, in bytes.
+/// Maximum length of a reason, in bytes.
 const REASON_BYTES_MAX: usize = 512;
 
 /// `POST /v1/policies/drafts`.
@@ -24,7 +24,7 @@ pub(super) async fn propose(context: &Context<'_>) -> Result<Answer, Refusal> {
     may_change(context)?;
     let body = Members::of(context.params.body(), &["changes", "base_version"])?;
     let changes = check::changes(body)?;
-    let base = version(body, "base_version", "`base_version` must be a version of the rules, like \"pv_3\"")?;
+    let base = version(body, "base_version", "`base_version` must be a policy version, like \"pv_3\"")?;
     let checked = Checked::of(context, &context.worker.app.state::<Compiler>().changes, changes.clone()).await?;
     checked.demand(true)?;
     let base = base.unwrap_or(checked.base.version);
@@ -84,15 +84,15 @@ pub(super) async fn roll_back(context: &Context<'_>) -> Result<Answer, Refusal> 
     may_change(context)?;
     let body = Members::of(context.params.body(), &["to", "reason", "force"])?;
     let force = flag(body)?;
-    let to = version(body, "to", "`to` must be a version of the rules, like \"pv_3\"")?;
-    let reason = body.text("reason", "`reason` must be a text")?.map(std::borrow::Cow::into_owned);
+    let to = version(body, "to", "`to` must be a policy version, like \"pv_3\"")?;
+    let reason = body.text("reason", "`reason` must be a string")?.map(std::borrow::Cow::into_owned);
     if reason.as_ref().is_some_and(|reason| reason.len() > REASON_BYTES_MAX) {
-        return Err(invalid("`reason` has at most 512 bytes"));
+        return Err(invalid("`reason` must be at most 512 bytes"));
     }
     let permit = context.worker.app.state::<Compiler>().changes.acquire().await?;
     let (keys, base) = (context.keys()?, Arc::clone(&context.worker.tables()?.rules));
     let now = base.version;
-    // One roll-back after the other goes further back, not to what the one before took out of force.
+    // Consecutive rollbacks go further back, rather than undoing each other.
     let standing = rows::version(&mut look::seen(context, &keys), now)?;
     let now_is = standing.map_or(now, |version| if let Origin::Rollback(to) = version.origin { to } else { now });
     let to = to.or(now_is.checked_sub(1)).filter(|to| *to < now);
@@ -111,7 +111,7 @@ async fn put_in_force(
     maker: &Maker,
     from: Option<&str>,
 ) -> Result<Answer, Refusal> {
-    // The caller may have lost the right while the change was waiting or being checked.
+    // The caller may have lost permission while the change was queued or being checked.
     may_change(context)?;
     checked.offer_compiled();
     let decide = |draft: &mut keyward_state::Draft<'_>| {
@@ -130,7 +130,7 @@ async fn put_in_force(
     context.write_answer(decide, told).await
 }
 
-/// What versions call the caller.
+/// The caller's name, as recorded in versions.
 fn name(context: &Context<'_>) -> Result<String, Refusal> {
     Ok(context.session()?.token.display_name.clone())
 }

@@ -1,4 +1,4 @@
-//! What a change would do, found out before anything is done: whether its texts can be read, and who gains and loses by it.
+//! Validates a rule change before it is applied: compiles its documents and computes who gains or loses access.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::effects::{self, Effects};
 use super::{look, may_look, pv};
 use crate::api::input::{Members, invalid};
 
-/// One change as it is sent.
+/// One element of `changes` in a request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Given {
@@ -33,13 +33,13 @@ struct Given {
     remove: Option<bool>,
 }
 
-/// A change that was looked at.
+/// The result of checking a change.
 pub(super) struct Checked {
-    /// The rules in force then.
+    /// The active rules at the time of the check.
     pub(super) base: Arc<Active>,
-    /// What is to be written.
+    /// The edits to write.
     pub(super) edits: BTreeMap<String, Edit>,
-    /// Who gains and loses; empty where there are errors.
+    /// Access gained and lost; empty if there are errors.
     pub(super) effects: Effects,
     /// The documents that are written or restored, compiled.
     documents: BTreeMap<String, (Text, Loaded)>,
@@ -50,7 +50,7 @@ pub(super) struct Checked {
     _permit: Option<CompilePermit>,
 }
 
-/// Reads the member `changes`.
+/// Parses the `changes` member.
 ///
 /// # Errors
 /// It is not a list of documents.
@@ -81,10 +81,10 @@ pub(super) async fn validate(context: &Context<'_>) -> Result<Answer, Refusal> {
 }
 
 impl Checked {
-    /// Checks a change of the rules in force, after the requests that are already in `queue`.
+    /// Checks a change to the active rules, after the requests already in `queue`.
     ///
     /// # Errors
-    /// The queue is full, or a row cannot be read. Faults of the texts are no error here.
+    /// The queue is full, or a row cannot be read. Errors in the documents are reported in the result instead.
     pub(super) async fn of(context: &Context<'_>, queue: &Queue, changes: Vec<Wanted>) -> Result<Self, Refusal> {
         if let Some(error) = over_limit(&changes) {
             return Ok(Self { errors: vec![error], ..Self::new(&context.worker.tables()?.rules) });
@@ -99,7 +99,8 @@ impl Checked {
         permit.run(compile).await?.compare(context, permit).await
     }
 
-    /// Checks a rollback from `base`. The limits on a change do not apply: what was in force can always be restored.
+    /// Checks a rollback from `base`. The limits on a change do not apply, so previously active rules can always be
+    /// restored.
     ///
     /// # Errors
     /// A row cannot be read.
@@ -151,7 +152,7 @@ impl Checked {
         let (name, language, version) = (document.name.clone(), document.language, self.base.version + 1);
         if document.text.trim().is_empty() {
             self.errors.push(json!({ "name": name, "line": 1, "column": 1,
-                "text": "the document is empty; to take its rules out of force, delete it" }));
+                "text": "the document is empty; to deactivate its rules, delete it" }));
             return;
         }
         match Text::of(document, version, &|name| scheme_of(mounts, name)) {
@@ -159,7 +160,7 @@ impl Checked {
                 self.warnings.extend(rules.warnings().iter().map(|warning| placed(&name, warning)));
                 for reading in rules.readings().iter().filter(|reading| is_path_of_vault(&reading.read_as)) {
                     let text = format!(
-                        "`{}` names the path of a request: leave `data` out, like secret/prod/*",
+                        "`{}` is an API path: omit `data`, as in secret/prod/*",
                         reading.given
                     );
                     self.warnings.push(json!({ "name": name, "text": text }));
@@ -209,20 +210,20 @@ impl Checked {
         Ok(Self { _permit: Some(permit), ..checked })
     }
 
-    /// Hands the compiled documents to the rules in force, so that this node does not compile them again once they are active.
+    /// Passes the compiled documents to the active rules, so that this node does not recompile them on activation.
     pub(super) fn offer_compiled(&self) {
         self.base.offer(self.documents.clone());
     }
 
-    /// That it can be put in force.
+    /// Checks that the change can be activated.
     ///
     /// # Errors
-    /// It cannot; or the caller itself would lose by it, and did not say that this is meant.
+    /// The change is invalid, or the caller would lose access and `force` is not set.
     pub(super) fn demand(&self, force: bool) -> Result<(), Refusal> {
         if !self.errors.is_empty() {
             Err(Refusal::explained(
                 Problem::POLICY_INVALID,
-                "`POST /v1/policies/validate` says what is wrong, and where",
+                "`POST /v1/policies/validate` lists the errors and their positions",
             ))
         } else if self.effects.loses_own && !force {
             Err(Refusal::Problem(Problem::POLICY_NEEDS_FORCE))
@@ -231,7 +232,7 @@ impl Checked {
         }
     }
 
-    /// As callers are told.
+    /// The validation result as JSON.
     pub(super) fn told(&self) -> Value {
         json!({
             "valid": self.errors.is_empty(),
@@ -245,7 +246,7 @@ impl Checked {
     }
 }
 
-/// The error for a change that expands beyond a limit. It names the document with which the limit is passed.
+/// The error for a change that expands beyond a limit. Names the document at which the limit is exceeded.
 fn over_limit(changes: &[Wanted]) -> Option<Value> {
     let mut total = Expansion::default();
     for wanted in changes {
@@ -264,7 +265,7 @@ fn over_limit(changes: &[Wanted]) -> Option<Value> {
     None
 }
 
-/// Whether a place begins like the paths of KV version 2 on Vault's API, which no secret does.
+/// Whether a URI's path starts with a KV v2 API prefix (`data/` or `metadata/`), which is not part of a secret's path.
 fn is_path_of_vault(uri: &str) -> bool {
     let path = uri.split_once("://").and_then(|(_, rest)| rest.split_once('/')).map_or("", |(_, path)| path);
     path.starts_with("data/") || path.starts_with("metadata/")
@@ -276,7 +277,7 @@ fn scheme_of(mounts: &MountTable, name: &str) -> Option<String> {
     mount.has_secrets().then(|| mount.scheme().to_owned())
 }
 
-/// What is wrong with a URI that names no secret, though its mount is there.
+/// The error for a URI whose scheme does not match its mount's.
 fn other_scheme(name: &str, text: &str, found: &Misnamed) -> Value {
     let Misnamed { at, mount, named, own } = found;
     let before = text.get(..at.unwrap_or_default()).unwrap_or_default();
@@ -286,7 +287,7 @@ fn other_scheme(name: &str, text: &str, found: &Misnamed) -> Value {
     json!({ "name": name, "line": line, "column": column, "text": text })
 }
 
-/// Something about a document, with its place in it.
+/// An error or warning as JSON, with its position in the document.
 fn placed(name: &str, fault: &Fault) -> Value {
     json!({ "name": name, "line": fault.line, "column": fault.column, "text": fault.text })
 }

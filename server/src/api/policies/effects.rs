@@ -1,4 +1,5 @@
-//! Who gains and who loses by a change of rules: decided before and after it, at the places that its documents name.
+//! Computes who gains or loses access through a rule change, by evaluating the old and new rules on the resources that
+//! its documents name.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -21,27 +22,27 @@ use tokio::task::yield_now;
 
 use super::{look, somebody};
 
-/// What is asked about each place.
+/// The actions evaluated for each resource.
 const ACTIONS: [Action; 3] = [Action::Read, Action::Write, Action::ReadMetadata];
-/// Places that are looked at.
+/// Maximum resources evaluated.
 const PLACES_MAX: usize = 200;
-/// ACL policies that are looked at.
+/// Maximum ACL policies evaluated.
 const POLICIES_MAX: usize = 50;
-/// Folders of a mount that are looked at.
+/// Maximum folders evaluated per mount.
 const FOLDERS_MAX: usize = 32;
-/// Longest time for a comparison. Each decision may meet every rule, so the counts above do not bound the work.
+/// Time limit for a comparison. Each decision may evaluate every rule, so the counts above do not bound the work.
 pub(super) const DURATION_MAX: Duration = Duration::from_secs(5);
-/// Stands for any secret in a folder.
+/// Placeholder name for any secret in a folder.
 const ANY: &str = "any";
 
-/// What a change does.
+/// The effects of a rule change.
 #[derive(Default)]
 pub(super) struct Effects {
-    /// `{subject, action, resource, why}` each.
+    /// Access gained, as `{subject, action, resource, why}` objects.
     pub(super) gains: Vec<Value>,
-    /// The same.
+    /// Access lost, in the same format.
     pub(super) loses: Vec<Value>,
-    /// Whether the caller is among those who lose, or the time ran out before that was known.
+    /// Whether the caller loses access, or the time ran out before that was known.
     pub(super) loses_own: bool,
     /// Whether the time ran out.
     incomplete: bool,
@@ -56,12 +57,11 @@ impl Effects {
     }
 }
 
-/// What the caller, and everybody with one of the ACL policies, gains and loses by the change from one set of rules to the other.
-/// They differ in the documents `names`; `texts` are the new ones. Yields to other requests after each step, and stops at
-/// `deadline`.
+/// Compares two rule sets for the caller and for each ACL policy. The sets differ in the documents `names`, whose new
+/// contents are `texts`. Yields to other requests after each step, and stops at `deadline`.
 ///
 /// # Errors
-/// Sealed, or a row cannot be read.
+/// The node is sealed, or a row cannot be read.
 pub(super) async fn between(
     context: &Context<'_>,
     rules: (&Active, &Active),
@@ -87,7 +87,7 @@ pub(super) async fn between(
     Ok(effects)
 }
 
-/// Adds what one of them gains and loses.
+/// Adds one subject's gains and losses to `effects`.
 async fn compare(
     context: &Context<'_>,
     (before, after): (&Active, &Active),
@@ -140,7 +140,8 @@ async fn places(
     let mut places = BTreeSet::new();
     for mount in mounts {
         let root = format!("{}://{}", mount.scheme(), mount.path);
-        // Rules may be about environments, which are the first folders. Their names are told to who may list them.
+        // Rules may refer to environments, which are the top-level folders. Include them only if the caller may list
+        // them.
         if mount.is_local()
             && let Some(listing) = context.authorizer()?.try_authorize(mount, "", List::Folder)?
         {
@@ -166,14 +167,14 @@ async fn places(
     Ok(places)
 }
 
-/// Adds the URIs in a text.
+/// Adds the URIs found in `text`.
 fn add(places: &mut BTreeSet<String>, text: &str) {
     let mut end = 0;
     for (at, _) in text.match_indices("://") {
         if places.len() >= PLACES_MAX {
             return;
         }
-        // Within the URI before: to search its end once more would take quadratic time.
+        // Inside the previous URI. Searching for its end again would take quadratic time.
         if at < end {
             continue;
         }
@@ -186,7 +187,7 @@ fn add(places: &mut BTreeSet<String>, text: &str) {
     }
 }
 
-/// A secret at a place; of a folder one that may not exist.
+/// The secret to evaluate for a resource. For a folder, a placeholder that need not exist.
 fn secret(place: &str) -> Option<SecretUri> {
     let text = if place.ends_with('/') { format!("{place}{ANY}") } else { place.to_owned() };
     SecretUri::parse(&text, Form::Secret).ok()

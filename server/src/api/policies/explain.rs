@@ -1,4 +1,4 @@
-//! `explain`: why somebody may do something with a secret or not, and why something was refused.
+//! `explain`: why a subject is or is not allowed an action on a secret, and why an earlier request was denied.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +22,9 @@ use super::{may, pv, somebody};
 use crate::api::input;
 use crate::api::input::{Members, invalid};
 
-/// What somebody is told who may know neither the rules nor the secret's metadata.
-const COARSE: &str = "the reason is told to who may read the secret's metadata, or the rules";
-/// Most skipped rules that are reported for one ACL policy.
+/// The hint for callers who may read neither the rules nor the secret's metadata.
+const COARSE: &str = "the reason is shown only to callers who may read the secret's metadata or the rules";
+/// Maximum skipped rules reported per ACL policy.
 const SKIPPED_MAX: usize = 20;
 
 /// `POST /v1/policies/explain`.
@@ -32,11 +32,11 @@ pub(super) fn explain(context: &Context<'_>) -> Result<Answer, Refusal> {
     let session = context.session()?;
     let known = ["decision_id", "subject", "action", "uri", "resource", "purpose", "context"];
     let body = Members::of(context.params.body(), &known)?;
-    if let Some(id) = body.text("decision_id", "`decision_id` must be a text")? {
+    if let Some(id) = body.text("decision_id", "`decision_id` must be a string")? {
         Members::of(context.params.body(), &["decision_id"])?;
         return decided(context, &id).map(|told| Answer::bare(200, &told));
     }
-    let words = body.text("subject", "`subject` must be a text")?.unwrap_or("self".into());
+    let words = body.text("subject", "`subject` must be a string")?.unwrap_or("self".into());
     let is_own = words == "self";
     let reads = reads_rules(context)?;
     if !is_own && !reads {
@@ -50,7 +50,7 @@ pub(super) fn explain(context: &Context<'_>) -> Result<Answer, Refusal> {
     let question = if is_own { Question { sender, ..question } } else { question };
     let why = context.worker.why(&somebody, request, &question, Look::Close(&changes))?;
     if why.rules.as_ref().is_some_and(|rules| rules.misfit.is_some()) {
-        return Err(invalid("`context` must have members that rules know, or the action is none for this resource"));
+        return Err(invalid("`context` has an unknown member, or the action does not apply to this resource"));
     }
     let is_allowed = why.outcome == Outcome::Allowed;
     let mut told = json!({
@@ -79,7 +79,7 @@ pub(super) fn explain(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(Answer::bare(200, &told))
 }
 
-/// A rule that nearly permits it. Its text is for those who read rules.
+/// A rule that almost permits the request. Its failed conditions are shown only to callers who may read rules.
 fn near_miss(miss: &NearMiss, reads: bool) -> Value {
     let failed = if reads { json!(miss.failed) } else { json!([]) };
     json!({ "id": miss.id, "effect": "permit", "wants": miss.wants, "failed": failed })
@@ -94,9 +94,9 @@ fn reads_rules(context: &Context<'_>) -> Result<bool, Refusal> {
     }
 }
 
-/// The secret or the folder that a request names, which its record tells.
+/// Parses the request's secret or folder URI, and adds it to the audit record.
 pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri, Refusal> {
-    const WHY: &str = "`uri` must be the URI of a secret, or of a folder with a slash at its end";
+    const WHY: &str = "`uri` must be the URI of a secret, or of a folder with a trailing slash";
     let ((Some(text), None) | (None, Some(text))) = (body.text("uri", WHY)?, body.text("resource", WHY)?) else {
         return Err(invalid(WHY));
     };
@@ -111,15 +111,15 @@ pub(super) fn uri(context: &Context<'_>, body: Members<'_>) -> Result<SecretUri,
     Ok(uri)
 }
 
-/// What is to be done.
+/// Parses `action`, which defaults to `read`.
 pub(super) fn action(body: Members<'_>) -> Result<Action, Refusal> {
-    const WHY: &str = "`action` must be one that rules know, such as \"read\", \"write\" or \"list\"";
+    const WHY: &str = "`action` must be a rule action, such as \"read\", \"write\" or \"list\"";
     let Some(name) = body.text("action", WHY)? else { return Ok(Action::Read) };
     let action = Action::named(&name).filter(|action| !action.is_about_rules());
     action.filter(|action| !matches!(action, Action::AuditRead | Action::AuditResolve)).ok_or_else(|| invalid(WHY))
 }
 
-/// The question about a URI; the paths of a folder end with a slash.
+/// Builds the authorization query for a URI. Folder paths get a trailing slash.
 pub(super) fn question(uri: &SecretUri, action: Action) -> Question<'static> {
     let mut question = Question::of_uri(uri, action);
     let is_folder = action == Action::List || uri.to_string().ends_with('/');
@@ -135,7 +135,7 @@ fn changes(body: Members<'_>) -> Result<Map<String, Value>, Refusal> {
     serde_json::from_str(raw.text()).map_err(|_| invalid("`context` must be an object"))
 }
 
-/// What each ACL policy of somebody says about a path.
+/// The verdict of each of the subject's ACL policies on a path.
 fn acl(context: &Context<'_>, somebody: &Session, operation: Operation, path: &str) -> Result<Value, Refusal> {
     let (worker, tables) = (context.worker, context.worker.tables()?);
     let identity = worker.identity(somebody)?;
@@ -181,7 +181,7 @@ fn skipped_rule(rule: &SkippedRule<'_>) -> Value {
     json!({ "rule": rule.path, "template": template, "cause": cause, "reason": format!("{template} {reason}") })
 }
 
-/// The line of an ACL policy with which it would be permitted.
+/// The ACL policy line that would permit the request.
 fn missing(
     context: &Context<'_>,
     somebody: &Session,
@@ -195,7 +195,7 @@ fn missing(
     Ok(context.worker.rights(somebody)?.missing(&Ask { operation, path, parameters: None, wrap_ttl: None }))
 }
 
-/// A refusal that this node remembers. What ACL policies say is as it is now.
+/// Explains a denial that this node has cached. The ACL details reflect the current policies.
 fn decided(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
     let (worker, session) = (context.worker, context.session()?);
     let reads = reads_rules(context)?;
@@ -239,7 +239,7 @@ fn decided(context: &Context<'_>, id: &str) -> Result<Value, Refusal> {
     Ok(told)
 }
 
-/// Whom others know as the one who was refused.
+/// The denied caller's name, as shown to other callers.
 fn subject(context: &Context<'_>, refused: &Refused) -> Result<String, Refusal> {
     let worker = context.worker;
     if let Some(entity) = refused.entity
@@ -252,7 +252,8 @@ fn subject(context: &Context<'_>, refused: &Refused) -> Result<String, Refusal> 
         .map_or_else(|| "a token that has ended".to_owned(), |session| format!("token:{}", session.token.accessor)))
 }
 
-/// The refusal of an id that is not remembered here. The leader is asked, too: it answers most of what others pass on.
+/// The error for a decision id that is not cached here. A follower defers to the leader, which handles most forwarded
+/// requests.
 fn unknown(context: &Context<'_>) -> Refusal {
     let node = context.worker.app.barrier.node();
     if !node.is_alone() && !node.leads() {
@@ -261,9 +262,9 @@ fn unknown(context: &Context<'_>) -> Refusal {
     Refusal::explained(
         Problem::DECISION_NOT_FOUND,
         if node.is_alone() {
-            "it is too long ago, or was before the last start or seal: the audit log has it under this id"
+            "the decision is too old, or predates the last start or seal: look up its id in the audit log"
         } else {
-            "neither this node nor the leader knows it: ask the node that answered then, or look for the id in the audit log"
+            "neither this node nor the leader has the decision: query the node that handled the request, or look up its id in the audit log"
         },
     )
 }

@@ -1,4 +1,4 @@
-//! What there is: rules in force, their versions, and drafts.
+//! Read handlers for the active rules, their versions, and drafts.
 
 use keyward_cedar::Document;
 use keyward_state::keys::Keys;
@@ -21,7 +21,7 @@ use keyward_core::tables::rules::rows::Seen;
 use keyward_core::tables::rules::rows::Version;
 use crate::api::input::Query;
 
-/// Versions on a page.
+/// Versions per page.
 const PAGE: u64 = 100;
 
 pub(super) fn active(context: &Context<'_>) -> Result<Answer, Refusal> {
@@ -29,7 +29,7 @@ pub(super) fn active(context: &Context<'_>) -> Result<Answer, Refusal> {
     let tables = context.worker.tables()?;
     let documents = tables.rules.documents.iter().map(|(name, document)| {
         let ids = document.rules.as_ref().map(|rules| rules.ids().collect::<Vec<_>>());
-        // Without ids it cannot be read, and nothing is served.
+        // Null ids mean that the document cannot be compiled, in which case nothing is served.
         json!({ "name": name, "language": document.language, "policies": ids, "since": pv(document.place.version) })
     });
     let documents: Vec<Value> = documents.collect();
@@ -45,7 +45,7 @@ pub(super) fn document(context: &Context<'_>, name: &str) -> Result<Answer, Refu
     Ok(Answer::bare(200, &json!({ "name": name, "language": language, "text": text, "version": version })))
 }
 
-/// The newest versions first.
+/// Lists versions, newest first.
 pub(super) fn versions(context: &Context<'_>) -> Result<Answer, Refusal> {
     may_look(context)?;
     let query = Query::read(&context.request.query, &["before"])?;
@@ -118,7 +118,7 @@ pub(super) fn draft(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> 
     Ok(Answer::bare(200, &proposal(&found)))
 }
 
-/// A draft as callers see it; its changes are as they are sent.
+/// A draft as JSON, with its changes in the request format.
 pub(super) fn proposal(draft: &Proposal) -> Value {
     let change = |wanted: &Wanted| match wanted {
         Wanted::Write(document) => json!(document),
@@ -133,7 +133,7 @@ pub(super) fn proposal(draft: &Proposal) -> Value {
     })
 }
 
-/// The rows as this request sees them.
+/// A row reader for this request.
 pub(super) fn seen<'a>(context: &'a Context<'_>, keyring: &'a Keys) -> Seen<'a> {
     Seen { keyring, reader: context.reader() }
 }

@@ -1,4 +1,4 @@
-//! Whom a question about rights is about: a token, or one such as somebody would have.
+//! The subject of an authorization query: a real token, or a synthetic one for a policy, entity, user or group.
 
 use std::sync::Arc;
 
@@ -17,19 +17,19 @@ use keyward_policy::{Subject, sanitize_policies, template};
 use crate::api::input::invalid;
 
 const FORMS: &str = "`subject` must be \"self\", or `policy:`, `entity:`, `user:` or `group:` with a name, or `token:` with an accessor";
-const NOBODY: &str = "`subject` names nobody: there is none of this name";
-const SEVERAL: &str = "several log-in methods have this name: write `user:<mount>/<name>`";
+const NOBODY: &str = "`subject` does not exist";
+const SEVERAL: &str = "this name exists in several auth methods: write `user:<mount>/<name>`";
 
-/// The token that the words mean.
+/// Resolves a subject such as `policy:app` to a session.
 ///
 /// # Errors
-/// They mean none; a row cannot be read.
+/// The subject is malformed or does not exist, or a row cannot be read.
 pub(in crate::api) fn named(context: &Context<'_>, words: &str) -> Result<Arc<Session>, Refusal> {
     let worker = context.worker;
     let (kind, name) = words.split_once(':').unwrap_or((words, ""));
     let found = match kind {
         "self" if name.is_empty() => Some(Arc::clone(context.session()?)),
-        // Also of one that does not exist: a token can be made with it, and has no rights.
+        // The policy need not exist: a token can be created with it, and has no rights.
         "policy" if !name.is_empty() => Some(session(token(worker, vec![name.to_lowercase()]))),
         "entity" => entity(worker, name)?.map(|id| session(Token { entity: Some(id), ..token(worker, Vec::new()) })),
         "user" => user(worker, name)?,
@@ -40,7 +40,7 @@ pub(in crate::api) fn named(context: &Context<'_>, words: &str) -> Result<Arc<Se
     found.ok_or_else(|| invalid(NOBODY))
 }
 
-/// The token that a log-in of a user or role would make now.
+/// The session that a login as this user or role would create now.
 pub(super) fn logged_in(worker: &Worker, mount: &Mount, holder: Holder) -> Result<Arc<Session>, Refusal> {
     let keyring = worker.app.barrier.keyring()?;
     let mut seen = rows::Seen { keyring: &keyring, reader: worker.reader() };
@@ -55,7 +55,7 @@ fn token(worker: &Worker, policies: Vec<String>) -> Token {
     Token::new(TokenKind::Service, "", policies, barrier.now(), barrier.entropy())
 }
 
-/// It has no row: nobody can use it.
+/// A synthetic session. It is not stored, so it cannot be used to authenticate.
 fn session(token: Token) -> Arc<Session> {
     Arc::new(Session::new([0; 32], token, Vec::new()))
 }
@@ -89,14 +89,14 @@ fn user(worker: &Worker, name: &str) -> Result<Option<Arc<Session>>, Refusal> {
     }
 }
 
-/// Where a log-in method stands, as people write it.
+/// An auth method's mount path, without `auth/` and the trailing slash.
 pub(super) fn place(mount: &Mount) -> &str {
     mount.path.strip_prefix("auth/").unwrap_or(&mount.path).trim_end_matches('/')
 }
 
-/// A member of a group that is in no other one, but for those above it.
+/// A synthetic member of this group and its ancestors only.
 fn group(worker: &Worker, name: &str) -> Result<Option<Arc<Session>>, Refusal> {
-    // Read first: a change that comes in between makes this old, never wrongly new.
+    // Read first, so that a concurrent change makes the result look stale, never wrongly fresh.
     let generation = worker.app.barrier.generations().of(Table::Subjects);
     let keyring = worker.app.barrier.keyring()?;
     let mut seen = rows::Seen { keyring: &keyring, reader: worker.reader() };

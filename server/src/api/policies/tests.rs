@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::testing::{on_a_node, records, request};
 
-/// One exchange with a JSON body.
+/// Sends a request with a JSON body.
 async fn call(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: Value) -> (u16, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let mut asked = request(worker, token, method, path, &body);
@@ -20,14 +20,14 @@ async fn call(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: 
     (answer.status, serde_json::from_slice(&answer.body(Id::ZERO)).unwrap_or_default())
 }
 
-/// As root; the status must be this one.
+/// Sends a request as root and asserts the status.
 async fn root(worker: &Rc<Worker>, status: u16, method: &str, path: &str, body: Value) -> Value {
     let (got, told) = call(worker, "root", method, path, body).await;
     assert_eq!(got, status, "{method} {path}: {told}");
     told
 }
 
-/// Puts changes in force.
+/// Drafts and activates changes.
 async fn activate(worker: &Rc<Worker>, changes: Value, force: bool) -> (u16, Value) {
     let draft = root(worker, 201, "POST", "policies/drafts", json!({ "changes": changes })).await;
     let path = format!("policies/drafts/{}/activate", draft["id"].as_str().unwrap());
@@ -48,7 +48,7 @@ fn deny(id: &str, resource: &str) -> Value {
 
 const APP: &str = "path \"secret/*\" { capabilities = [\"read\", \"list\"] }";
 
-/// A rule that names secrets by another scheme than their mount's would forbid nothing.
+/// A rule whose scheme differs from its mount's would forbid nothing.
 #[test]
 fn rules_and_mounts_agree_on_the_scheme() {
     on_a_node(async |worker, _| {
@@ -59,7 +59,7 @@ fn rules_and_mounts_agree_on_the_scheme() {
         let text = "openbao+kv2://secret/ names no secrets: those of secret/ begin with keyward+kv2://secret/";
         assert_eq!(found["errors"][0]["text"], text, "{found}");
 
-        // Where there is no such mount yet, a rule may come first; then no other one takes its place.
+        // A rule may precede its mount; a mount with another scheme cannot then take that path.
         let (status, told) = activate(worker, json!([deny("no-old", "openbao+kv2://old/*")]), false).await;
         assert_eq!(status, 200, "{told}");
         let told = root(worker, 400, "POST", "sys/mounts/old", json!({ "type": "kv-v2" })).await;
@@ -73,7 +73,7 @@ fn rules_and_mounts_agree_on_the_scheme() {
 }
 
 #[test]
-fn a_rule_is_checked_drafted_put_in_force_and_taken_back() {
+fn rule_is_validated_drafted_activated_and_rolled_back() {
     on_a_node(async |worker, _| {
         root(worker, 200, "POST", "secret/data/prod/db", json!({ "data": { "x": "1" } })).await;
         token(worker, "app", APP).await;
@@ -90,11 +90,11 @@ fn a_rule_is_checked_drafted_put_in_force_and_taken_back() {
         let kept = root(worker, 200, "GET", &path, Value::Null).await;
         assert_eq!(kept["changes"][0]["language"], "json");
         let again = json!({ "changes": kept["changes"] });
-        assert_eq!(root(worker, 200, "POST", "policies/validate", again).await["valid"], true, "as it is sent");
+        assert_eq!(root(worker, 200, "POST", "policies/validate", again).await["valid"], true, "a draft's changes are in the request format");
         assert_eq!(
             call(worker, "app", "GET", "secret/data/prod/db", Value::Null).await.0,
             200,
-            "a draft decides nothing"
+            "a draft has no effect"
         );
         assert_eq!(
             root(worker, 200, "POST", &format!("{path}/activate"), json!({})).await,
@@ -141,7 +141,7 @@ fn a_rule_is_checked_drafted_put_in_force_and_taken_back() {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_place_and_changes_nothing() {
+fn invalid_change_reports_position_and_changes_nothing() {
     on_a_node(async |worker, _| {
         let broken = json!([{ "name": "a", "text": "@id(\"a\")\nforbid (principal, action);" }, { "name": "b", "remove": true }]);
         let found = root(worker, 200, "POST", "policies/validate", json!({ "changes": broken })).await;
@@ -184,7 +184,7 @@ fn what_is_wrong_is_told_with_its_place_and_changes_nothing() {
 }
 
 #[test]
-fn who_may_change_rules_is_for_acl_policies_to_say() {
+fn acl_policies_control_access_to_rules() {
     on_a_node(async |worker, _| {
         let on = |words: &str| format!("path \"sys/authz/policies\" {{ capabilities = [{words}] }}");
         token(worker, "app", APP).await;
@@ -210,7 +210,7 @@ fn who_may_change_rules_is_for_acl_policies_to_say() {
 }
 
 #[test]
-fn a_rule_that_shuts_everybody_out_needs_force_and_is_taken_back() {
+fn lockout_rule_needs_force_and_can_be_rolled_back() {
     on_a_node(async |worker, _| {
         root(worker, 200, "POST", "secret/data/a/b", json!({ "data": { "x": "1" } })).await;
         let all = json!([{ "name": "oops", "text": "@id(\"oops\") forbid (principal, action, resource);" }]);
@@ -229,7 +229,7 @@ fn a_rule_that_shuts_everybody_out_needs_force_and_is_taken_back() {
 }
 
 #[test]
-fn folders_are_named_to_who_may_list_them() {
+fn effects_name_only_folders_the_caller_may_list() {
     on_a_node(async |worker, _| {
         root(worker, 200, "POST", "secret/data/hidden/a", json!({ "data": { "a": "b" } })).await;
         token(worker, "looks", r#"path "sys/authz/policies" { capabilities = ["read"] }"#).await;

@@ -1,7 +1,8 @@
-//! `who-can`: everybody who may do something with a secret, by what, and with how many tokens at the moment.
+//! `who-can`: the subjects allowed an action on a secret, the policy or rule that allows it, and their current token
+//! counts.
 //!
-//! All tokens are looked at, a few at a time, so that other requests go on meanwhile. What is kept of them is a page of the
-//! answer, and decisions that are alike.
+//! All tokens are scanned in small batches, so that other requests are served meanwhile. Only one page of results and a
+//! cache of decisions are held in memory.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -29,16 +30,16 @@ use super::{may_look, somebody};
 use crate::api::input;
 use crate::api::input::Members;
 
-/// Lines on a page.
+/// Entries per page.
 const PAGE: usize = 1000;
-/// Tokens that are read at a time.
+/// Maximum tokens read per batch.
 const TOKENS_READ_MAX: usize = 32;
-/// Decisions between two moments in which others have their turn.
+/// Maximum decisions between yields to other tasks.
 const DECIDED_MAX: usize = 16;
-/// Decisions and identities that are kept, of each.
+/// Capacity of the decision cache, and of the identity cache.
 const KEPT_MAX: usize = 10_000;
 
-/// A line of the answer.
+/// An entry in the response.
 struct Line {
     subject: String,
     by: String,
@@ -46,27 +47,27 @@ struct Line {
     tokens: Option<u64>,
 }
 
-/// By what somebody may: the ACL policy, and the pattern of its rule, which `root` does not have.
+/// The ACL policy that allows the action, and its rule's path pattern (`root` has none).
 type By = Option<(String, Option<String>)>;
 
 /// The names of a token's policies and, where they matter, its entity and the mount and metadata of its login.
 type DecisionKey = (Vec<String>, Option<Id>, Option<(Id, BTreeMap<String, String>)>);
 
-/// The search for one answer.
+/// The state of one `who-can` query.
 struct Search<'a> {
     context: &'a Context<'a>,
     question: Question<'a>,
-    /// The last line of the page before.
+    /// The last entry of the previous page.
     after: Option<String>,
-    /// The lines of this page and the first one of the next, in order.
+    /// The entries of this page and the first one of the next, in order.
     lines: BTreeMap<String, Line>,
-    /// Decisions that are already made.
+    /// Cached decisions.
     decided: HashMap<DecisionKey, By>,
-    /// What entities give to their tokens.
+    /// Cached identities, by entity id.
     identities: HashMap<Id, Arc<Identity>>,
-    /// Policies that somebody has.
+    /// Policies attached to a token, user or role seen so far.
     held: BTreeSet<String>,
-    /// Decisions since others had their turn.
+    /// Decisions since the last yield.
     busy: usize,
 }
 
@@ -75,7 +76,7 @@ pub(super) async fn who_can(context: &Context<'_>) -> Result<Answer, Refusal> {
     may_look(context)?;
     let body = Members::of(context.params.body(), &["action", "uri", "resource", "purpose", "after"])?;
     let (uri, action, purpose) = (uri(context, body)?, action(body)?, input::purpose(body)?);
-    let after = body.text("after", "`after` must be the `next` of the page before")?.map(Cow::into_owned);
+    let after = body.text("after", "`after` must be the `next` value of the previous page")?.map(Cow::into_owned);
     let mut search = Search {
         context,
         question: Question { purpose: purpose.as_deref(), ..question(&uri, action) },
@@ -94,7 +95,7 @@ pub(super) async fn who_can(context: &Context<'_>) -> Result<Answer, Refusal> {
 }
 
 impl Search<'_> {
-    /// Everybody who has a token.
+    /// Adds the holders of all live service tokens.
     async fn tokens(&mut self) -> Result<(), Refusal> {
         let worker = self.context.worker;
         let mut after: Option<Vec<u8>> = None;
@@ -113,7 +114,7 @@ impl Search<'_> {
         }
     }
 
-    /// Users and roles that could log in, with or without tokens.
+    /// Adds users and roles that could log in, whether or not they have tokens.
     async fn holders(&mut self) -> Result<(), Refusal> {
         let worker = self.context.worker;
         let tables = worker.tables()?;
@@ -132,7 +133,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Policies that nobody has, and that permit it.
+    /// Adds unattached policies that allow the action.
     async fn policies(&mut self) -> Result<(), Refusal> {
         let worker = self.context.worker;
         let tables = worker.tables()?;
@@ -146,7 +147,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Rules that permit it, under whatever conditions.
+    /// Adds rules that allow the action, regardless of their conditions.
     fn rules(&mut self) -> Result<(), Refusal> {
         let found = self.context.worker.permits(&self.question)?;
         for (id, subject) in found {
@@ -155,7 +156,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Adds tokens such as this one, if they may.
+    /// Counts `count` tokens like this one, if they are allowed the action.
     async fn add(&mut self, token: &Token, count: u64, now: Timestamp) -> Result<(), Refusal> {
         let identity = token.entity.map(|id| self.identity(id)).transpose()?;
         if identity.as_ref().is_some_and(|identity| !identity.open) {
@@ -196,7 +197,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Whether somebody with these policies may, and by which.
+    /// Returns the policy that allows the action for a token with these policies, if any.
     fn decide(
         &self,
         token: &Token,
@@ -230,7 +231,7 @@ impl Search<'_> {
         Ok(policy.map(|name| ((*name).to_owned(), rule)))
     }
 
-    /// What those are called who have a token such as this one, and where they stand in the answer.
+    /// The sort rank and display name of a token's subject.
     fn subject(&self, token: &Token, policy: &str, identity: Option<&Identity>) -> Result<(u8, String), Refusal> {
         if let Some(login) = &token.login {
             let tables = self.context.worker.tables()?;
@@ -247,8 +248,8 @@ impl Search<'_> {
         Ok(entity.map_or_else(|| (0, format!("policy:{policy}")), |entity| (2, format!("entity:{}", entity.name))))
     }
 
-    /// Adds a line, or its tokens to the one that is there. Of those beyond the page only the first is kept: whatever is pushed
-    /// out has enough before it, and more come.
+    /// Adds an entry, or adds its token count to an existing one. Only one entry beyond the page is retained: an
+    /// evicted entry already has a full page before it, and entries are only ever added.
     fn put(&mut self, rank: u8, line: Line) {
         let key = format!("{rank}{}\n{}\n{}", line.subject, line.by, line.rule.as_deref().unwrap_or_default());
         if self.after.as_ref().is_some_and(|after| key <= *after) {
@@ -276,7 +277,7 @@ impl Search<'_> {
         Ok(found)
     }
 
-    /// Lets others have their turn.
+    /// Yields to other tasks.
     async fn rest(&mut self) {
         self.busy = 0;
         yield_now().await;

@@ -1,4 +1,4 @@
-//! `/api/secrets`: each route is a request below `/v1`.
+//! `/api/secrets`: each route is translated to a `/v1` request.
 
 mod known;
 
@@ -34,15 +34,15 @@ pub(super) fn routes() -> OpenApiRouter {
         .merge(several::routes())
 }
 
-/// Why a request was refused (RFC 9457).
+/// An error response (RFC 9457).
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+#[expect(dead_code, reason = "only describes the response for OpenAPI")]
 struct Refused {
     /// `urn:keyward:error:<code>`
     r#type: String,
     title: String,
     status: u16,
-    /// Stable: one of the codes in the reference.
+    /// A stable error code, listed in the reference.
     code: String,
     request_id: String,
     /// Whether the same request may succeed later.
@@ -59,7 +59,7 @@ struct Named {
     uri: String,
 }
 
-/// A value.
+/// Parameters of a read.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -67,19 +67,19 @@ struct Wanted {
     /// The URI of the secret; it may name a key, and a version or an alias.
     #[param(example = "keyward+kv2://secret/prod/app/db#password")]
     uri: String,
-    /// The version; without one, the current.
+    /// The version; defaults to the current one.
     version: Option<u32>,
-    /// What the value is for.
+    /// The purpose of the read.
     purpose: Option<String>,
 }
 
 /// The value of a version.
 #[derive(Deserialize, ToSchema)]
-#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+#[expect(dead_code, reason = "only describes the response for OpenAPI")]
 struct Secret {
-    /// As it was asked for.
+    /// The requested URI.
     uri: String,
-    /// Absent where another store keeps the secret.
+    /// Absent for secrets in an external store.
     #[serde(rename = "secretId")]
     secret_id: Option<String>,
     version: Option<u64>,
@@ -88,7 +88,7 @@ struct Secret {
     /// The alias that named the version.
     alias: Option<String>,
     decision_id: Option<String>,
-    /// What remains of the grant that was used.
+    /// The remaining uses and expiry of the grant that was used.
     #[schema(value_type = Option<Object>)]
     grant: Option<Value>,
     /// The value, or the one key that the URI names.
@@ -103,7 +103,7 @@ struct Secret {
     params(Wanted),
     responses(
         (status = 200, description = "The value", body = Secret),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn value(door: Door, Query(wanted): Query<Wanted>) -> Result<Answered, Stop> {
@@ -121,30 +121,31 @@ async fn value(door: Door, Query(wanted): Query<Wanted>) -> Result<Answered, Sto
     door.ask(Ask::new(Method::POST, "secrets/read").with(body)).await
 }
 
-/// Reads a value that stands in a YAML file, for development. Others are at `/value`.
+/// Reads a value from a YAML file, for development. Use `/value` for other secrets.
 #[utoipa::path(
     get,
     path = "/",
     params(Wanted),
     responses(
         (status = 200, description = "The value", body = Secret),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn yaml(door: Door, query: Query<Wanted>) -> Result<Answered, Stop> {
     if query.0.uri.starts_with("yaml://") { value(door, query).await } else { Err(Refusal::Absent.into()) }
 }
 
-/// What to write.
+/// A write request.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Write {
-    /// The URI of the secret. With a key, only that is changed.
+    /// The URI of the secret. If it names a key, only that key is changed.
     #[schema(example = "keyward+kv2://secret/prod/app/db")]
     uri: String,
-    /// The whole value: an object, or a text, which gets the key `value`. Or the value of the key that the URI names.
+    /// The whole value (an object, or a string to store under the key `value`), or the value of the key that the URI
+    /// names.
     value: Value,
-    /// The version that is the current one, 0 if there is none; otherwise nothing is written.
+    /// Writes only if this is the current version; 0 if there must be none.
     expected_version: Option<u32>,
 }
 
@@ -163,14 +164,14 @@ struct Written {
     request_body = Write,
     responses(
         (status = 200, description = "The version that was written", body = Written),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Written>, Stop> {
     let uri = SecretUri::parse(&write.uri, Form::Secret)?;
     if uri.selector().is_some() {
         return Err(
-            Refusal::explained(Problem::INVALID_FIELD, "a write makes a new version: the URI names none").into()
+            Refusal::explained(Problem::INVALID_FIELD, "a write creates a new version: the URI must not name one").into()
         );
     }
     let (method, data) = match uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned())) {
@@ -180,7 +181,7 @@ async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Writte
         None => {
             return Err(Refusal::explained(
                 Problem::INVALID_FIELD,
-                "`value` must be an object or a text where the URI names no key",
+                "`value` must be an object or a string if the URI names no key",
             )
             .into());
         }
@@ -198,26 +199,26 @@ async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Writte
     }))
 }
 
-/// What to delete.
+/// Parameters of a delete.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Delete {
     /// The URI of the secret, without key and version.
     uri: String,
-    /// Removes the secret with all its versions, for good.
+    /// Permanently removes the secret and all its versions.
     #[serde(default)]
     destroy: bool,
 }
 
-/// Deletes the current version, which can be undone; or destroys the secret.
+/// Soft-deletes the current version, or destroys the secret.
 #[utoipa::path(
     delete,
     path = "/",
     params(Delete),
     responses(
-        (status = 204, description = "Deleted, if it was there"),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = 204, description = "Deleted, if it existed"),
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn delete(door: Door, Query(delete): Query<Delete>) -> Result<Answered, Stop> {
@@ -231,7 +232,7 @@ async fn delete(door: Door, Query(delete): Query<Delete>) -> Result<Answered, St
 struct Versions {
     /// The URI of the secret, without key and version.
     uri: String,
-    /// Their numbers.
+    /// The version numbers.
     #[schema(min_items = 1, max_items = 100)]
     versions: Vec<u32>,
 }
@@ -243,21 +244,21 @@ struct Versions {
     request_body = Versions,
     responses(
         (status = 204, description = "Restored"),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn undelete(door: Door, Json(versions): Json<Versions>) -> Result<Answered, Stop> {
     of_versions(&door, "undelete", &versions).await
 }
 
-/// Destroys versions for good.
+/// Permanently destroys versions.
 #[utoipa::path(
     post,
     path = "/destroy-versions",
     request_body = Versions,
     responses(
         (status = 204, description = "Destroyed"),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn destroy_versions(door: Door, Json(versions): Json<Versions>) -> Result<Answered, Stop> {
@@ -266,7 +267,7 @@ async fn destroy_versions(door: Door, Json(versions): Json<Versions>) -> Result<
 
 async fn of_versions(door: &Door, family: &str, versions: &Versions) -> Result<Answered, Stop> {
     if !(1..=VERSIONS_MAX).contains(&versions.versions.len()) {
-        return Err(Refusal::explained(Problem::INVALID_FIELD, "`versions` has 1 to 100 numbers").into());
+        return Err(Refusal::explained(Problem::INVALID_FIELD, "`versions` must have 1 to 100 numbers").into());
     }
     let body = json!({ "versions": versions.versions });
     door.ask(Ask::about(Method::POST, family, &whole(&versions.uri)?).with(body)).await
@@ -274,25 +275,25 @@ async fn of_versions(door: &Door, family: &str, versions: &Versions) -> Result<A
 
 const VERSIONS_MAX: usize = 100;
 
-/// What to watch.
+/// Filters for an event stream.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Watch {
-    /// The URI of a folder, with a slash at its end, or of a secret.
+    /// The URI of a secret, or of a folder with a trailing slash.
     prefix: Option<String>,
-    /// Types of events, with commas between.
+    /// Comma-separated event types.
     types: Option<String>,
 }
 
-/// Sends changes as they happen, as server-sent events. `Last-Event-ID` continues after an event.
+/// Streams changes as server-sent events. `Last-Event-ID` resumes after an event.
 #[utoipa::path(
     get,
     path = "/events",
     params(Watch),
     responses(
-        (status = 200, description = "A stream that goes on", body = String, content_type = "text/event-stream"),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = 200, description = "An event stream", body = String, content_type = "text/event-stream"),
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn events(Query(watch): Query<Watch>) -> Stop {
@@ -306,7 +307,7 @@ fn encoded(text: &str) -> String {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
-/// A secret as a whole.
+/// Parses a secret URI that must have no key or version.
 fn whole(text: &str) -> Result<SecretUri, Refusal> {
     let uri = SecretUri::parse(text, Form::Secret)?;
     match (uri.key(), uri.selector()) {

@@ -8,26 +8,26 @@ fn described() -> Value {
     serde_json::from_str(&API.1).unwrap()
 }
 
-/// Where the text stands for those who read it without a server.
+/// The checked-in copy serves readers without a running server.
 #[test]
-fn the_text_in_the_reference_is_that_of_the_code() {
+fn checked_in_openapi_document_is_current() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/openapi.json");
     if std::env::var_os("KEYWARD_BLESS").is_some() {
         std::fs::write(&path, &API.1).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == API.1, "run this test with KEYWARD_BLESS=1 to write docs/reference/openapi.json anew");
+    assert!(written == API.1, "run this test with KEYWARD_BLESS=1 to regenerate docs/reference/openapi.json");
 }
 
 #[test]
-fn every_route_stands_in_the_text() {
+fn every_route_is_documented() {
     let described = described();
     let paths = described["paths"].as_object().unwrap();
     let operations: usize = paths.values().map(|path| path.as_object().unwrap().len()).sum();
     let code =
-        [include_str!("secrets.rs"), include_str!("secrets/known.rs"), include_str!("secrets/several.rs")].concat();
+        [include_str!("secrets.rs"), include_str!("secrets/metadata.rs"), include_str!("secrets/bulk.rs")].concat();
     assert_eq!(operations, code.matches("#[utoipa::path(").count());
-    assert!(!code.contains(".route("), "routes come with their description: `.routes(routes!(…))`");
+    assert!(!code.contains(".route("), "register routes with their OpenAPI description: `.routes(routes!(…))`");
     let page = include_str!("../../../../docs/reference/api-secrets.md");
     for path in paths.keys() {
         assert!(page.contains(&format!("`{path}`")), "{path} is not on the page about the API");

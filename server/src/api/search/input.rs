@@ -1,4 +1,4 @@
-//! What is sought, and where a search goes on.
+//! Parsing of search requests and their cursors.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,13 @@ use keyward_secrets::store::SearchQuery;
 
 /// Members of a request.
 pub(super) const KNOWN: [&str; 5] = ["prefix", "name", "label", "limit", "after"];
-/// Secrets on a page, at most and by default.
+/// Maximum and default number of secrets per page.
 const PAGE_MAX: usize = 1000;
-/// Labels that are sought at once.
+/// Maximum labels per search.
 const LABELS_MAX: usize = 16;
-/// Bytes of a part of a name, and of a label.
+/// Maximum length of a name substring, in bytes.
 const WORD_BYTES_MAX: usize = 512;
-/// Below which names of places are sealed: no folder has this path.
+/// The pseudo-folder under which cursors are encrypted. No real folder has this path.
 const PLACES: &[u8] = b"/search/";
 
 /// A search request.
@@ -35,9 +35,9 @@ pub(super) struct Search {
     pub(super) prefix: Option<Uri>,
     /// The conditions.
     pub(super) query: SearchQuery,
-    /// Secrets on a page.
+    /// Secrets per page.
     pub(super) limit: usize,
-    /// Where it continues.
+    /// The position to resume from.
     pub(super) after: Option<SearchPosition>,
 }
 
@@ -60,20 +60,20 @@ pub(super) fn first_secret(params: &Params<'_>) -> Option<(Uri, Action)> {
 }
 
 impl Search {
-    /// Reads a body.
+    /// Parses a request body.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The body is invalid.
     pub(super) fn read(keyring: &Keyring, body: Members<'_>) -> Result<Self, Refusal> {
-        const PREFIX: &str = "`prefix` must be the URI of a folder or mount, with a slash at its end";
+        const PREFIX: &str = "`prefix` must be the URI of a folder or mount, with a trailing slash";
         const LIMIT: &str = "`limit` must be a number from 1 to 1000";
-        const AFTER: &str = "`after` must be the `next` of the page before";
+        const AFTER: &str = "`after` must be the `next` value of the previous page";
         let prefix = body.text("prefix", PREFIX)?;
         let prefix = prefix.map(|text| SecretUri::parse(&text, Form::Prefix)).transpose()?;
         let limit = |raw: Raw<'_>| raw.text().parse().ok().filter(|limit| (1..=PAGE_MAX).contains(limit));
         let after = body.text("after", AFTER)?;
         let after = after.map(|text| open(keyring, &text).ok_or_else(|| invalid(AFTER))).transpose()?;
-        let name = word(body.text("name", "`name` must be a text")?.map(std::borrow::Cow::into_owned))?;
+        let name = word(body.text("name", "`name` must be a string")?.map(std::borrow::Cow::into_owned))?;
         let folder = prefix.as_ref().map(Uri::stored_path).unwrap_or_default();
         let query = SearchQuery { folder, name: name.map(|name| name.to_lowercase()), labels: labels(body)? };
         let limit = body.get("limit").map_or(Ok(PAGE_MAX), |raw| limit(raw).ok_or_else(|| invalid(LIMIT)))?;
@@ -86,7 +86,7 @@ impl Search {
         Ok(Self { prefix, query, limit, after })
     }
 
-    /// Whether something of a mount is meant.
+    /// Whether the search covers any part of `mount`.
     pub(super) fn is_in(&self, mount: &Mount) -> bool {
         self.prefix.as_ref().is_none_or(|prefix| {
             prefix.scheme() == mount.scheme() && Some(prefix.mount()) == mount.path.strip_suffix('/')
@@ -95,7 +95,7 @@ impl Search {
 }
 
 fn labels(body: Members<'_>) -> Result<BTreeMap<String, String>, Refusal> {
-    const WHY: &str = "`label` must be an object of at most 16 names, each with a text";
+    const WHY: &str = "`label` must be an object of at most 16 names, each with a string value";
     let Some(raw) = body.get("label") else { return Ok(BTreeMap::new()) };
     let labels: Option<BTreeMap<_, _>> = raw
         .members()
@@ -108,7 +108,7 @@ fn labels(body: Members<'_>) -> Result<BTreeMap<String, String>, Refusal> {
 fn word(text: Option<String>) -> Result<Option<String>, Refusal> {
     match text {
         Some(text) if text.is_empty() || text.len() > WORD_BYTES_MAX => {
-            Err(invalid("`name` must be a text of 1 to 512 bytes"))
+            Err(invalid("`name` must be a string of 1 to 512 bytes"))
         }
         text => Ok(text),
     }

@@ -31,7 +31,7 @@ async fn all(worker: &Rc<Worker>, token: &str, sought: &Value) -> BTreeSet<Strin
         let (status, body) = ask(worker, token, "POST", "secrets/search", &sought.to_string()).await;
         assert_eq!(status, 200, "{body}");
         for secret in body["secrets"].as_array().unwrap() {
-            assert!(found.insert(secret["path"].as_str().unwrap().to_owned()), "{secret} came twice");
+            assert!(found.insert(secret["path"].as_str().unwrap().to_owned()), "{secret} was returned twice");
         }
         if body["next"].is_null() {
             return found;
@@ -93,7 +93,7 @@ fn secrets_are_found_by_name_and_label() {
 }
 
 #[test]
-fn a_search_shows_what_lists_show() {
+fn search_reveals_only_what_listing_does() {
     on_a_node(async |worker, _| {
         for path in ["secret/prod/app/db", "secret/prod/web", "secret/test/db", "secret/db"] {
             put(worker, path, json!({ "owner": "ann" })).await;
@@ -104,7 +104,7 @@ fn a_search_shows_what_lists_show() {
         let everything = json!({ "name": "b" });
         let expected = ["secret/prod/app/db", "secret/test/db"].map(str::to_owned);
         assert_eq!(all(worker, &token, &everything).await, expected.clone().into());
-        // Labels are metadata, which has a right of its own.
+        // Labels are metadata, which needs its own permission.
         let labelled = json!({ "label": { "owner": "ann" } });
         assert_eq!(all(worker, &token, &labelled).await, [expected[1].clone()].into());
         let nothing = token_without_rights(worker).await;
@@ -117,7 +117,7 @@ async fn token_without_rights(worker: &Rc<Worker>) -> String {
 }
 
 #[test]
-fn what_is_sought_is_read_strictly() {
+fn rejects_invalid_search_requests() {
     on_a_node(async |worker, _| {
         for (body, status) in [
             (json!({ "name": "" }), 400),

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::testing::{ask, on_a_node, records};
 
-/// Status and body of an answer of `/api/secrets`.
+/// Sends a request to `/api/secrets` and returns the status and body.
 async fn call(worker: &Rc<Worker>, token: &str, method: &str, target: &str, body: Value) -> (u16, Value) {
     let line = Line { method: method.parse().unwrap(), uri: format!("/api/secrets{target}").parse().unwrap() };
     let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
@@ -27,7 +27,7 @@ async fn call(worker: &Rc<Worker>, token: &str, method: &str, target: &str, body
 const URI: &str = "keyward+kv2://secret/app/my%20db";
 
 #[test]
-fn a_secret_lives_and_ends_by_its_uri() {
+fn full_secret_lifecycle_by_uri() {
     on_a_node(async |worker, _| {
         let name = URI.replace('%', "%25");
         let (key, copy) = (format!("{URI}#b"), "keyward+kv2://secret/copy");
@@ -85,7 +85,7 @@ fn a_secret_lives_and_ends_by_its_uri() {
 }
 
 #[test]
-fn a_wrong_request_is_a_problem_with_a_record() {
+fn invalid_request_returns_a_problem_and_is_audited() {
     on_a_node(async |worker, _| {
         let write = |uri: &str| json!({ "uri": uri, "value": {} });
         for (token, method, target, body, status, code) in [

@@ -126,7 +126,7 @@ fn each_revoked_grant_has_its_own_record() {
     on_a_node(async |worker, _| {
         let token = reader(worker, "app").await;
         let grant = issue(worker, &token, json!({})).await;
-        // The second request changes nothing, and still says which grant it was about.
+        // The second request changes nothing, but its record still names the grant.
         for _ in 0..2 {
             let (_, _, records) = recorded(worker, &token, "DELETE", &path_of(&grant), &Value::Null).await;
             assert_eq!(summary(worker, &records), ["GRANT_REVOKED success revoke demo prod/app/db"]);

@@ -17,7 +17,7 @@ fn use_request(worker: &Worker, token: &str, grant: &Value) -> Request {
     request_with(worker, &fields, "POST", "secrets/read", READ)
 }
 
-/// The value, or the code of the refusal.
+/// The value, or the error code.
 async fn outcome(worker: &Rc<Worker>, request: Request) -> String {
     let (_, body) = answer(worker, request).await;
     body["data"]["password"].as_str().or(body["code"].as_str()).unwrap().to_owned()
@@ -51,7 +51,7 @@ fn uses_after_soon(policy: &str, rules: Option<&str>) -> Vec<String> {
 const REVOKED: [&str; 2] = ["ACCESS_DENIED", "GRANT_REVOKED"];
 
 #[test]
-fn a_deny_that_begins_later_holds_at_the_next_use() {
+fn deny_that_starts_later_applies_at_next_use() {
     for conditions in [json!({ "notBefore": SOON }), json!({ "timeOfDay": { "start": "22:15", "end": "23:00" } })] {
         let deny = rule("deny", &json!({ "conditions": conditions })).to_string();
         assert_eq!(uses_after_soon(READS, Some(&deny)), REVOKED, "{deny}");
@@ -59,13 +59,13 @@ fn a_deny_that_begins_later_holds_at_the_next_use() {
 }
 
 #[test]
-fn an_allow_that_ends_holds_no_longer() {
+fn expired_allow_rule_no_longer_applies() {
     let allow = rule("allow", &json!({ "conditions": { "notAfter": SOON } })).to_string();
     assert_eq!(uses_after_soon(r#"path "other" { capabilities = ["read"] }"#, Some(&allow)), REVOKED);
 }
 
 #[test]
-fn an_expired_acl_rule_or_policy_holds_no_longer() {
+fn expired_acl_rule_or_policy_no_longer_applies() {
     let expiring = format!(r#"path "secret/data/prod/app/*" {{ capabilities = ["read"] expiration = "{SOON}" }}"#);
     let unrelated = rule("deny", &json!({ "resources": ["secret/dev/*"] })).to_string();
     assert_eq!(uses_after_soon(&expiring, None), REVOKED);
@@ -108,7 +108,7 @@ fn a_use_from_a_forbidden_address_is_refused_and_revokes_the_grant() {
     });
 }
 
-/// No route of the channel `vault` takes a grant, so this asks `present` itself.
+/// No route on the `vault` channel accepts a grant, so this calls `present` directly.
 #[test]
 fn a_decision_for_one_channel_does_not_cover_another() {
     use keyward_core::pipeline::grants::present::Owed;
@@ -132,14 +132,14 @@ fn a_decision_for_one_channel_does_not_cover_another() {
 }
 
 #[test]
-fn a_stricter_rule_narrows_a_grant_without_a_number_of_uses() {
+fn stricter_rule_limits_an_unlimited_grant() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         let token = token_with(worker, READS).await;
         let grant = unlimited(worker, &token).await;
         assert_eq!(use_grant(worker, &token, &grant).await, "s3cr3t");
         activate(worker, &rule("allow", &json!({ "grant": { "maxUses": 1 } })).to_string()).await;
-        // Like every read, this one begins on its connection, and again in a task when it has to write.
+        // Like every read, this one starts inline on its connection and restarts in a task when it has to write.
         assert_eq!(use_grant(worker, &token, &grant).await, "s3cr3t");
         assert_eq!(use_grant(worker, &token, &grant).await, "GRANT_EXHAUSTED");
     });
@@ -171,7 +171,7 @@ fn a_decision_is_reused_where_no_rule_for_the_read_depends_on_time() {
 }
 
 #[test]
-fn a_deny_holds_at_renewal() {
+fn deny_applies_at_renewal() {
     on_a_node(async |worker, clock| {
         with_a_secret(worker).await;
         let token = token_with(worker, READS).await;
@@ -232,7 +232,8 @@ fn a_grant_gives_a_value_exactly_where_a_plain_read_does() {
                 let plain = ask(worker, &token, "GET", &format!("secret/data/prod/app/db{selector}"), "").await;
                 assert_eq!(plain.0 == 200, readable, "plain read: {policy} {rule:?} {selector}");
                 let body = json!({ "uri": format!("keyward+kv2://secret/prod/app/db{selector}") }).to_string();
-                // The value of a grant is never wrapped, so asking for wrapping must not be a way to get one.
+                // A value read with a grant is never wrapped, so requesting wrapping must not be a way to obtain a
+                // grant.
                 for (wrap_ttl, readable) in [("", readable), ("60", false)] {
                     let fields = [("x-vault-token", token.as_str()), ("x-vault-wrap-ttl", wrap_ttl)];
                     let (_, grant) = answer(worker, request_with(worker, &fields, "POST", "grants", &body)).await;
@@ -249,7 +250,7 @@ fn a_grant_gives_a_value_exactly_where_a_plain_read_does() {
 }
 
 #[test]
-fn a_grant_does_not_open_an_egress_only_secret() {
+fn grant_cannot_read_an_egress_only_secret() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         let token = token_with(worker, READS).await;

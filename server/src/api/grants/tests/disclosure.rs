@@ -10,7 +10,7 @@ async fn refusal(worker: &Rc<Worker>, token: &str, path: &str, body: &Value) -> 
 }
 
 #[test]
-fn a_refusal_does_not_tell_whether_a_mount_or_secret_exists() {
+fn denial_does_not_reveal_whether_a_mount_or_secret_exists() {
     on_a_node(async |worker, _| {
         with_a_secret(worker).await;
         assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
@@ -36,7 +36,7 @@ fn a_refusal_does_not_tell_whether_a_mount_or_secret_exists() {
 }
 
 #[test]
-fn a_caller_with_rights_is_told_of_a_wrong_scheme() {
+fn wrong_scheme_is_reported_to_authorized_caller() {
     on_a_node(async |worker, _| {
         let token = reader(worker, "app").await;
         let refused = make(worker, &token, json!({ "uri": "openbao+kv2://secret/prod/app/db" })).await;
@@ -45,7 +45,7 @@ fn a_caller_with_rights_is_told_of_a_wrong_scheme() {
 }
 
 #[test]
-fn a_selector_does_not_tell_whether_a_subject_exists() {
+fn selector_does_not_reveal_whether_a_subject_exists() {
     on_a_node(async |worker, _| {
         let token = reader(worker, "app").await;
         ask(worker, "root", "POST", "sys/auth/people", r#"{"type":"userpass"}"#).await;

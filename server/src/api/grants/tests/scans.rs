@@ -1,4 +1,4 @@
-//! Which rows an operation reads.
+//! Tests that operations read only the rows they need.
 
 use std::cell::RefCell;
 
@@ -31,12 +31,12 @@ fn an_operation_on_one_grant_opens_no_other_grant_of_its_holder() {
         for grant in [&grant, &renewed] {
             assert_eq!(ask(worker, &token, "GET", &path_of(grant), "").await.1["state"], "revoked");
         }
-        assert_eq!(ask(worker, &token, "GET", "grants", "").await.0, 500, "a scan meets the row");
+        assert_eq!(ask(worker, &token, "GET", "grants", "").await.0, 500, "a scan hits the corrupt row");
     });
 }
 
 #[test]
-fn pages_of_all_grants_go_on_past_the_rows_of_request_ids() {
+fn pagination_skips_request_id_rows() {
     on_a_node(async |worker, _| {
         for n in 0..12 {
             issue(worker, "root", json!({ "jti": format!("id-{n}") })).await;

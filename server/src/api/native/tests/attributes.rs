@@ -1,4 +1,4 @@
-//! What rules ask of a secret, as it is set and shown.
+//! Tests of setting and reading the secret attributes that rules use.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -44,7 +44,7 @@ fn owner_and_classification_are_fields_of_the_secret() {
     server.good(200, "PUT", &class, &json!({ "classification": 3, "egressOnly": true }));
     server.good(200, "PUT", &class, &json!({ "classification": 4 }));
     assert_eq!(shown(&secret), json!(["billing", 4, true]));
-    // They outlive every other change, and the labels are still those that somebody wrote.
+    // Attributes survive other changes, and the labels stay as written.
     server.version(&secret, "x", "CURRENT");
     server.good(200, "POST", "secret/data/prod/a", &json!({ "data": { "k": "v" } }));
     server.good(204, "POST", "secret/metadata/prod/a", &json!({ "max_versions": 3 }));
@@ -71,14 +71,14 @@ fn owner_and_classification_are_fields_of_the_secret() {
     let audit = server.stop();
     for (kind, action) in [("OWNER_CHANGED", "owner_update"), ("METADATA_CHANGED", "administer")] {
         let of_kind = |line: &&str| line.contains(&format!("\"{kind}\"")) && line.contains("\"channel\":\"native\"");
-        let record = audit.lines().find(of_kind).unwrap_or_else(|| panic!("{kind} is not in the audit"));
+        let record = audit.lines().find(of_kind).unwrap_or_else(|| panic!("{kind} is not in the audit log"));
         assert!(record.contains(&format!("\"action\":\"{action}\"")) && record.contains("\"rr1."), "{record}");
     }
     assert!(!audit.contains("billing"));
 }
 
 #[test]
-fn nobody_reads_what_only_the_server_may_use() {
+fn egress_only_secret_cannot_be_read() {
     let server = Server::dev();
     let secret = server.secret("a");
     server.version(&secret, "s3cr3t", "CURRENT");
@@ -107,7 +107,7 @@ fn nobody_reads_what_only_the_server_may_use() {
 }
 
 #[test]
-fn a_policy_on_the_metadata_speaks_for_them() {
+fn metadata_policy_controls_attributes() {
     let server = Server::dev();
     let secret = server.secret("a");
     let (team, class) = (json!({ "ownerTeam": "b" }), json!({ "classification": 1 }));
@@ -125,7 +125,7 @@ fn a_policy_on_the_metadata_speaks_for_them() {
 }
 
 #[test]
-fn what_an_older_release_cannot_read_waits_until_it_is_asked_for() {
+fn attributes_require_a_format_that_all_nodes_support() {
     on_a_node(async |worker, _| {
         write(worker, |draft| {
             let row = br#"{"name":"default","format":2}"#;
@@ -146,10 +146,10 @@ fn what_an_older_release_cannot_read_waits_until_it_is_asked_for() {
             let mount = worker.tables().unwrap().mounts.get("secret/").cloned().unwrap();
             ENGINE.attributes.unwrap()(worker, &mount, path).unwrap()
         };
-        // A team is a label, as it was.
+        // In the old format, the team is stored only as a label.
         let (status, _, format) = create("plain", 2).await;
         assert_eq!((status, format, attributes("prod/plain")), (201, 2, Attributes::DEFAULT));
-        // A classification is not dropped in silence.
+        // A classification is not silently dropped.
         let (status, text, format) = create("held", 3).await;
         assert_eq!((status, format, attributes("prod/held")), (400, 2, Attributes::ABSENT));
         assert!(text.contains("keyward operator formats"), "{text}");

@@ -1,8 +1,8 @@
-//! Secrets that are named by their URIs.
+//! Tests of addressing secrets by URI.
 
 use super::*;
 
-/// What is asked for `uri` and nothing else.
+/// A request body with only `uri`.
 fn of(uri: &str) -> Value {
     json!({ "uri": uri })
 }
@@ -36,7 +36,7 @@ fn a_uri_names_secret_key_and_version() {
     server.bad("SECRET_VERSION_NOT_FOUND", "POST", "secrets/read", &of(&format!("{base}?version=9")));
     server.bad("SECRET_NOT_FOUND", "POST", "secrets/read", &of("keyward+kv2://secret/prod/none"));
 
-    // The other names have the members that they always had, and take a purpose, too.
+    // Reads by path keep their response members, and also accept a purpose.
     let by_path = json!({ "environment": "prod", "path": "app/db", "key": "value", "purpose": "charge" });
     let got = server.good(200, "POST", "secrets/read", &by_path);
     let members: Vec<&String> = got.as_object().unwrap().keys().collect();
@@ -44,7 +44,7 @@ fn a_uri_names_secret_key_and_version() {
 }
 
 #[test]
-fn a_uri_is_canonical_and_stands_alone() {
+fn uri_must_be_canonical_and_excludes_other_members() {
     let server = Server::dev();
     let base = "keyward+kv2://secret/prod/a";
     for (uri, code) in [
@@ -90,7 +90,7 @@ fn a_uri_is_canonical_and_stands_alone() {
 }
 
 #[test]
-fn a_uri_of_another_mount_says_that_and_no_more() {
+fn mount_mismatch_reveals_no_details() {
     let server = Server::dev();
     server.version(&server.secret("held"), "x", "CURRENT");
     server.good(204, "POST", "sys/mounts/old", &json!({ "type": "kv" }));
@@ -105,7 +105,7 @@ fn a_uri_of_another_mount_says_that_and_no_more() {
         assert_eq!((&told["status"], told.get("detail")), (&json!(403), None));
         assert_eq!(server.call(&nobody, "POST", "secrets/read", &of(uri)).body["code"], "TENANT_MOUNT_MISMATCH");
     }
-    // Whether there is a secret at a path is told to nobody who may not read there.
+    // Callers without read access cannot tell whether a secret exists.
     for path in ["held", "none", "held?version=7", "held#none"] {
         let denied = server.call(&nobody, "POST", "secrets/read", &of(&format!("keyward+kv2://secret/prod/{path}")));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Why something is refused, and who may do it.
+//! Tests of `explain` and `who-can`.
 
 use std::rc::Rc;
 
@@ -25,7 +25,7 @@ async fn explain(worker: &Rc<Worker>, token: &str, body: Value) -> (u16, Value) 
 }
 
 #[test]
-fn a_decision_is_explained_for_anybody() {
+fn explains_decisions_for_every_subject_kind() {
     on_a_node(async |worker, _| {
         root(worker, 200, "POST", "secret/data/prod/app/db", json!({ "data": { "x": "1" } })).await;
         token(worker, "ci", CI).await;
@@ -100,7 +100,7 @@ fn a_decision_is_explained_for_anybody() {
 }
 
 #[test]
-fn a_refusal_says_as_much_as_its_caller_may_know() {
+fn denial_details_depend_on_caller_permissions() {
     on_a_node(async |worker, _| {
         let made = root(worker, 200, "POST", "secret/data/prod/app/db", json!({ "data": { "x": "1" } })).await;
         assert!(made["data"]["version"] == 1);
@@ -110,7 +110,7 @@ fn a_refusal_says_as_much_as_its_caller_may_know() {
         token(worker, "audits", "path \"sys/authz/policies\" { capabilities = [\"read\"] }").await;
         charge(worker).await;
 
-        // On Vault's paths, in headers.
+        // The Vault-compatible API reports the decision in headers.
         for (token, hint) in [("ci", Some("needs the purpose `charge`")), ("blind", None)] {
             let asked = request(worker, token, "GET", "secret/data/prod/app/db", "");
             let answer = pep::enforce(worker, &Rc::new(asked)).await.unwrap();
@@ -130,20 +130,20 @@ fn a_refusal_says_as_much_as_its_caller_may_know() {
             assert_eq!(told["uri"].is_string(), hint.is_some(), "{told}");
             let (_, told) = explain(worker, "audits", json!({ "decision_id": id })).await;
             assert!(told["subject"].as_str().unwrap().starts_with("token:"), "{told}");
-            // The rule is about `policy:ci` alone.
+            // The rule applies only to `policy:ci`.
             let near = json!(hint.map(|_| "payments-api-read#0"));
             assert_eq!((&told["uri"], &told["near_misses"][0]["id"]), (&json!(DB), &near));
             assert_eq!(told["needs"], "path \"secret/data/prod/app/db\" { capabilities = [\"read\"] }");
             let other = if token == "ci" { "blind" } else { "ci" };
             assert_eq!(explain(worker, other, json!({ "decision_id": id })).await.0, 404);
         }
-        // In problem documents.
+        // The native APIs report it in the problem document.
         let (status, told) = call(worker, "ci", "POST", "grants", json!({ "uri": DB, "purpose": "demo" })).await;
         assert_eq!((status, &told["hint"]), (403, &json!("needs the purpose `charge`")), "{told}");
         let id = told["decision_id"].as_str().unwrap();
         assert_eq!(explain(worker, "ci", json!({ "decision_id": id })).await.1["purpose"], "demo");
 
-        // Nobody learns whether there is a secret with some id.
+        // The response does not reveal whether a secret id exists.
         let found = root(worker, 200, "POST", "secrets/read", json!({ "uri": DB })).await;
         let mut answers = Vec::new();
         for id in [found["secretId"].as_str().unwrap(), "01234567-89ab-4def-8123-456789abcdef"] {
@@ -157,7 +157,7 @@ fn a_refusal_says_as_much_as_its_caller_may_know() {
         assert_eq!(answers[0], answers[1]);
         assert_eq!((answers[0].0, &answers[0].2["decision"]), (403, &json!("deny")));
 
-        // About oneself no more is told than one may know; about others nothing.
+        // Callers get only the permitted details about themselves, and none about others.
         let (_, told) = explain(worker, "blind", json!({ "uri": DB })).await;
         assert_eq!((&told["decision"], told.get("acl")), (&json!("deny"), None), "{told}");
         let (_, told) = explain(worker, "ci", json!({ "uri": DB })).await;
@@ -168,7 +168,7 @@ fn a_refusal_says_as_much_as_its_caller_may_know() {
         assert_eq!(explain(worker, "ci", json!({ "subject": "policy:blind", "uri": DB })).await.0, 403);
         assert_eq!(explain(worker, "", json!({ "uri": DB })).await.0, 401);
 
-        // Other refusals say nothing of a decision.
+        // Other denials carry no decision headers.
         let asked = request(worker, "ci", "GET", "sys/policies/acl/ci", "");
         assert!(pep::enforce(worker, &Rc::new(asked)).await.unwrap().headers.is_empty());
     });
@@ -215,7 +215,7 @@ fn who_can_read_a_secret() {
 }
 
 #[test]
-fn who_can_comes_in_pages() {
+fn who_can_is_paginated() {
     on_a_node(async |worker, _| {
         root(worker, 204, "POST", "sys/auth/approle", json!({ "type": "approle" })).await;
         let policy = json!({ "policy": "path \"secret/*\" { capabilities = [\"read\"] }" });

@@ -1,4 +1,4 @@
-//! What is known of secrets but their values, and how they are found.
+//! Metadata and search routes.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(search))
 }
 
-/// What is known of a secret but its values.
+/// A secret's metadata.
 #[derive(Serialize, ToSchema)]
 struct Metadata {
     uri: String,
@@ -44,38 +44,38 @@ struct Metadata {
     versions: Option<Vec<Version>>,
 }
 
-/// What is known of a version.
+/// A version's metadata.
 #[derive(Serialize, ToSchema)]
 struct Version {
     version: u64,
     created: Option<String>,
-    /// When it was deleted, or is to be.
+    /// When it was deleted, or is scheduled to be.
     deleted: Option<String>,
     destroyed: bool,
 }
 
-/// Shows what is known of a secret.
+/// Reads a secret's metadata.
 #[utoipa::path(
     get,
     path = "/metadata",
     params(Named),
     responses(
-        (status = 200, description = "What is known", body = Metadata),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = 200, description = "The metadata", body = Metadata),
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn metadata(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Metadata>, Stop> {
     Ok(axum::Json(Metadata { versions: None, ..known(&door, &named.uri).await? }))
 }
 
-/// The same with its versions.
+/// Reads a secret's metadata, including its versions.
 #[utoipa::path(
     get,
     path = "/metadata/detail",
     params(Named),
     responses(
-        (status = 200, description = "What is known", body = Metadata),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = 200, description = "The metadata", body = Metadata),
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn detail(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Metadata>, Stop> {
@@ -89,7 +89,7 @@ async fn detail(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Met
     params(Named),
     responses(
         (status = 200, description = "The versions", body = [Version]),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn versions(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Vec<Version>>, Stop> {
@@ -122,7 +122,7 @@ async fn known(door: &Door, uri: &str) -> Result<Metadata, Stop> {
     })
 }
 
-/// The names in a value.
+/// The keys of a value.
 #[derive(Serialize, ToSchema)]
 struct Keys {
     uri: String,
@@ -137,7 +137,7 @@ struct Keys {
     params(Named),
     responses(
         (status = 200, description = "The keys", body = Keys),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn keys(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Keys>, Stop> {
@@ -151,7 +151,7 @@ async fn keys(door: Door, Query(named): Query<Named>) -> Result<axum::Json<Keys>
     }))
 }
 
-/// Whose a secret is.
+/// A secret's owner.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Owner {
@@ -161,52 +161,52 @@ struct Owner {
     owner: String,
 }
 
-/// Says to which team a secret belongs.
+/// Sets the team that owns a secret.
 #[utoipa::path(
     post,
     path = "/metadata/owner",
     request_body = Owner,
     responses(
-        (status = 200, description = "What rules know of the secret", body = Object),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = 200, description = "The secret's attributes", body = Object),
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn own(door: Door, Json(owner): Json<Owner>) -> Result<Answered, Stop> {
     door.ask(Ask::new(Method::POST, "secrets/owner").with(json!({ "uri": owner.uri, "ownerTeam": owner.owner }))).await
 }
 
-/// What to look for. All that is given must hold.
+/// Search filters. All given filters must match.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Search {
-    /// The URI of a folder, with a slash at its end.
+    /// The URI of a folder, with a trailing slash.
     prefix: Option<String>,
-    /// A part of the path.
+    /// A substring of the path.
     name: Option<String>,
     /// A label and its value, as `team=payments`.
     label: Option<String>,
-    /// Secrets on a page: 1 to 1000.
+    /// Secrets per page: 1 to 1000.
     limit: Option<u16>,
-    /// The `next` of the page before.
+    /// The `next` value of the previous page.
     after: Option<String>,
 }
 
-/// Secrets that were found.
+/// A page of search results.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+#[expect(dead_code, reason = "only describes the response for OpenAPI")]
 struct Found {
     secrets: Vec<Place>,
-    /// Where the next page begins, if there is more.
+    /// The cursor for the next page, if any.
     next: Option<String>,
 }
 
-/// A secret that was found.
+/// A search result.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+#[expect(dead_code, reason = "only describes the response for OpenAPI")]
 struct Place {
     path: String,
-    /// Absent if no URI covers the path.
+    /// Absent if the path cannot be written as a URI.
     uri: Option<String>,
 }
 
@@ -217,7 +217,7 @@ struct Place {
     params(Search),
     responses(
         (status = 200, description = "A page of secrets", body = Found),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn search(door: Door, Query(search): Query<Search>) -> Result<Answered, Stop> {

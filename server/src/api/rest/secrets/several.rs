@@ -1,4 +1,4 @@
-//! Several operations in one request, and secrets that come to another place.
+//! Bulk, copy and move routes.
 
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -21,47 +21,47 @@ pub(super) fn routes() -> OpenApiRouter {
     OpenApiRouter::new().routes(routes!(bulk)).routes(routes!(copy)).routes(routes!(r#move))
 }
 
-/// Several operations.
+/// A bulk request.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Bulk {
     /// Each has an `op` (`set`, `delete`, `undelete`, `destroy`, `read_metadata`, `copy`, `move`) and its members.
     #[schema(min_items = 1, max_items = 200, value_type = Vec<Object>)]
     operations: Vec<Value>,
-    /// Does the others where one is refused or fails.
+    /// Runs the remaining operations when one is rejected or fails.
     #[serde(default)]
     continue_on_error: bool,
-    /// Does all in one step, or nothing.
+    /// Applies all operations or none.
     #[serde(default)]
     atomic: bool,
-    /// The purpose, for rules and the audit.
+    /// The purpose, for rules and the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     purpose: Option<String>,
 }
 
-/// What became of them, in order.
+/// The results of the operations, in order.
 #[derive(ToSchema)]
-#[expect(dead_code, reason = "it describes what the enforcement point writes")]
+#[expect(dead_code, reason = "only describes the response for OpenAPI")]
 struct Results {
     #[schema(value_type = Vec<Object>)]
     results: Vec<Value>,
 }
 
-/// Does several operations. Each is decided before the first one is done.
+/// Runs several operations. All are authorized before the first one runs.
 #[utoipa::path(
     post,
     path = "/bulk",
     request_body = Bulk,
     responses(
-        (status = 200, description = "What became of each", body = Results),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = 200, description = "The result of each operation", body = Results),
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn bulk(door: Door, Json(bulk): Json<Bulk>) -> Result<Answered, Stop> {
     door.ask(Ask::new(Method::POST, "bulk").with(json!(bulk))).await
 }
 
-/// What to copy or move.
+/// A copy or move request.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Copy {
@@ -69,15 +69,15 @@ struct Copy {
     from: String,
     /// The URI of the destination.
     to: String,
-    /// The version that the destination has; 0, the default, if there must be none.
+    /// The destination's expected version; 0 (the default) if it must not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     expected_version: Option<u32>,
-    /// The purpose, for rules and the audit.
+    /// The purpose, for rules and the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     purpose: Option<String>,
 }
 
-/// A secret at its new place.
+/// The result of a copy or move.
 #[derive(Serialize, ToSchema)]
 struct Copied {
     to: String,
@@ -86,14 +86,14 @@ struct Copied {
     version: Option<u64>,
 }
 
-/// Copies the value of a secret, which the caller does not see.
+/// Copies a secret's value without returning it to the caller.
 #[utoipa::path(
     post,
     path = "/copy",
     request_body = Copy,
     responses(
         (status = 200, description = "Copied", body = Copied),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn copy(door: Door, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>, Stop> {
@@ -107,7 +107,7 @@ async fn copy(door: Door, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>, 
     request_body = Copy,
     responses(
         (status = 200, description = "Moved", body = Copied),
-        (status = "4XX", description = "Refused", body = Refused, content_type = "application/problem+json")
+        (status = "4XX", description = "Request rejected", body = Refused, content_type = "application/problem+json")
     )
 )]
 async fn r#move(door: Door, Json(copy): Json<Copy>) -> Result<axum::Json<Copied>, Stop> {
