@@ -1,4 +1,7 @@
-//! From a configuration to a serving node, and back to a clean stop.
+//! Node startup and graceful shutdown.
+//!
+//! `inspect` checks the configured files without starting a node; `recovery` recovers a stopped node from loss of
+//! quorum.
 
 mod inspect;
 
@@ -54,76 +57,76 @@ pub use crate::boot::inspect::inspect;
 use crate::http::serve::{self, Serving};
 use crate::{plugins, sys};
 
-/// Free space below which writes are refused: what the state database, its write-ahead log and a checkpoint may still
-/// need for the writes that are under way. Should that not do, they wait for space.
+/// Free space below which writes are rejected. It is reserved for the state database, its write-ahead log and a
+/// checkpoint, so that in-flight writes can finish. If it is not enough, they wait for space.
 pub const RESERVE_BYTES: u64 = 192 << 20;
-/// The same for a development server, whose disk may be as small as 64 MiB of memory.
+/// [`RESERVE_BYTES`] for a development server, whose disk may be only 64 MiB of memory.
 const DEV_RESERVE_BYTES: u64 = 8 << 20;
-/// Size of the Raft log above which the state is made durable and the log before it let go.
+/// Raft log size above which the state is made durable and the preceding entries are purged.
 const LOG_BYTES_MAX: u64 = 256 << 20;
-/// Segments of the log of a development server, whose disk is memory.
+/// Log segment size of a development server, whose disk is in memory.
 const DEV_SEGMENT_BYTES: u32 = 4 << 20;
-/// Stack of a worker thread. Futures live on the heap; what is deep is bounded.
+/// Stack size of a worker thread. Futures live on the heap, and recursion depth is bounded.
 const WORKER_STACK_BYTES: usize = 1 << 20;
 
-/// Why the server does not start. Every message says what is wrong and what to do.
+/// A startup error. Each message gives the cause and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    /// The configuration.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A file or folder.
+    /// A file or directory operation failed.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The affected path.
         path: PathBuf,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// The node's identity.
+    /// The node's identity cannot be loaded.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The audit journal.
+    /// The audit journal cannot be opened.
     #[error("the audit journal cannot be opened: {0}")]
     Audit(#[from] JournalError),
-    /// The state database.
+    /// The state database failed.
     #[error(transparent)]
     Storage(#[from] StoreError),
-    /// The audit stream is not what the cluster remembers of it.
+    /// The audit stream does not match the head that the cluster recorded for it.
     #[error("{0}")]
     AuditCut(String),
-    /// The Raft log.
+    /// Raft failed to start.
     #[error(transparent)]
     Raft(#[from] StartError),
-    /// The seal.
+    /// The seal is unusable.
     #[error("{0}")]
     Seal(String),
-    /// Unsealing by the key file.
+    /// Unsealing with the key file failed.
     #[error(transparent)]
     Unseal(#[from] UnsealError),
-    /// TLS.
+    /// TLS setup failed.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The listening address.
+    /// The API address cannot be bound.
     #[error(
         "cannot listen on {address}: {source}\nis another server running there? choose another address: `--listen=HOST:PORT`, or listen.address in the configuration"
     )]
     Listen {
-        /// Which.
+        /// The configured address.
         address: std::net::SocketAddr,
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// The node among its peers.
+    /// The node's cluster configuration or membership is invalid.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The address for other nodes.
+    /// The cluster address cannot be bound.
     #[error("cannot listen for other nodes: {source}\nis another server running there? choose another cluster.listen")]
     NodePort {
-        /// What the system says.
+        /// The OS error.
         source: io::Error,
     },
-    /// A request to ourselves during start.
+    /// An internal request failed during startup.
     #[error("start failed: {0:?}")]
     Start(Refusal),
 }
@@ -143,58 +146,58 @@ impl From<StateError> for BootError {
     }
 }
 
-/// A development server: initialised and unsealed, with a KV v2 mount at `secret/`.
+/// Options for a development server, which starts initialised and unsealed, with a KV v2 mount at `secret/`.
 #[derive(Debug, Clone, Default)]
 pub struct Dev {
-    /// The root token; drawn if `None`.
+    /// The root token; random if `None`.
     pub root_token: Option<String>,
 }
 
-/// A serving node.
+/// Handle to a running node.
 #[derive(Debug)]
 pub struct Running {
-    /// The shared parts.
+    /// State shared by all workers.
     pub app: Arc<App>,
     /// The root token of a development server.
     pub root_token: Option<Secret<String>>,
-    /// What unseals it, where it is sealed by a share.
+    /// The unseal key of a development server with a Shamir seal.
     pub unseal_key: Option<SecretBytes>,
-    /// TLS, for reloading certificates.
+    /// The TLS acceptor, for reloading certificates.
     pub tls: Option<Acceptor>,
     stop: watch::Sender<bool>,
     failure: Arc<Failure>,
     workers: Vec<JoinHandle<()>>,
 }
 
-/// What init gives back, once.
+/// Secrets produced by initialisation. They are returned only once.
 #[derive(Debug)]
 pub struct Initialised {
-    /// Shares that unseal.
+    /// Unseal key shares.
     pub keys: Vec<SecretBytes>,
-    /// Shares that recover.
+    /// Recovery key shares.
     pub recovery_keys: Vec<SecretBytes>,
     /// The root token.
     pub root_token: Secret<String>,
 }
 
-/// Starts a node and serves.
+/// Starts a node and begins serving requests.
 ///
 /// # Errors
-/// [`BootError`].
+/// See [`BootError`].
 pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError> {
     config.check()?;
     if dev.is_some() {
         config.lifecycle.retention_min_s = 0;
     }
     drop(keyward_crypto::memory::harden_process().inspect_err(|error| {
-        tracing::warn!(error = %error, "core dumps and tracing of this process could not be switched off");
+        tracing::warn!(error = %error, "could not disable core dumps and tracing of this process");
     }));
     config.limits.connections_max = limits::make_room(config.limits.connections_max);
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let entropy: Arc<dyn Entropy> = Arc::new(OsEntropy);
     make_folder(&config.data)?;
     settle_waiting(&config)?;
-    // One that waits for its peers is invited again.
+    // A node that is waiting for its peers will be invited again, so an unfinished join is not an error.
     if config.cluster.peers.is_empty() || !waiting::is_marked(&config.data) {
         node::refuse_unfinished(&config.data)?;
     }
@@ -205,7 +208,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let cluster = Arc::new(Cluster::of_folder(&config, &identity, &*entropy)?.with_discovery(&config)?);
     if called.as_deref() != Some(cluster.name()) {
         if let Some(called) = called {
-            tracing::warn!("this node is called `{}` from now on; it was `{called}`", cluster.name());
+            tracing::warn!("node name changed to `{}` from `{called}`", cluster.name());
         }
         identity::keep_name(&config.data, cluster.name())?;
     }
@@ -217,9 +220,9 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     sys::restore::staging::clean(&store);
     if !keyward_storage::compiled::is_compiled_for_speed()? {
         tracing::warn!(
-            "reads of several clients at once are slow with this binary, and what is destroyed may stay in the database file for \
+            "concurrent reads are slow with this binary, and destroyed data may stay in the database file for \
              longer: it was not built in a copy of Keyward's repository, \
-             whose .cargo/config.toml says how SQLite is compiled"
+             whose .cargo/config.toml sets the SQLite compile options"
         );
     }
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
@@ -254,21 +257,21 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     )?;
     if cluster.is_recovering() && node.status().voters != [cluster.number()] {
         return Err(ClusterError::Content(
-            "the recovery of this node was cut off: run `keyward operator recover` again".into(),
+            "the recovery of this node was interrupted: run `keyward operator recover` again".into(),
         )
         .into());
     }
     let is_gone = rows::is_gone(&store.reader()?, cluster.number())?;
-    // While a membership counts on its word, what takes it away cannot be committed without it.
+    // While the membership still includes this node, its removal may need its vote to commit.
     if is_gone && !node.members().iter().any(|member| member.node == cluster.number()) {
         return Err(ClusterError::Content(REMOVED.to_owned()).into());
     }
-    // Before anything is added: the log would make good for some of what is missing.
+    // Check before appending: replaying the Raft log would restore some missing records and hide a truncation.
     heads::check_own(&journal, &store.reader()?).map_err(BootError::AuditCut)?;
     make_audit_good(&node, held, &observed.outcomes)?;
     recall_events(&node, held, &observed.events)?;
     let barrier = Arc::new(Barrier::new(node, Arc::clone(&clock), Arc::clone(&entropy), generations, keys));
-    // A backup that was installed without keys knows only the key files of its old nodes.
+    // A backup restored without keys can only be unsealed by the key files of its original nodes.
     if !cluster.restore().is_some_and(|restore| restore.sealed) {
         unseal_by_key_file(&config, &store, &barrier, cluster.node())?;
     }
@@ -276,7 +279,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
         let format = formats::load(&keyring, &store.reader()?).map_err(BootError::Start)?;
         formats::check(format).map_err(ClusterError::Content)?;
     }
-    // What it is otherwise barred from: it could not write, or is about to be taken away.
+    // In a cluster, a sealed node (which cannot write) or one being removed must not campaign.
     if barrier.node().is_alone() || !(barrier.is_sealed() || is_gone) {
         barrier.node().campaign(Candidacy::Willing);
     }
@@ -307,7 +310,7 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
             .stack_size(WORKER_STACK_BYTES)
             .spawn(move || {
                 if let Err(error) = serve::run(&serving, listener) {
-                    tracing::error!(error = %error, "a worker ended");
+                    tracing::error!(error = %error, "a worker thread failed");
                 }
             })
             .map_err(|source| BootError::File { path: "thread".into(), source })?;
@@ -317,33 +320,34 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
 }
 
 impl Running {
-    /// Renews a certificate of the local CA that is due, and reads certificate and key again; the old ones stay in use if
-    /// that fails.
+    /// Renews the local CA's certificate if it is due, then reloads certificate and key. On failure the old ones stay
+    /// in use.
     pub fn reload(&self) {
         let now_s = self.app.barrier.now().seconds();
         match self.tls.as_ref().map(|tls| tls.renew_if_due(now_s).and_then(|_| tls.reload(now_s))) {
-            Some(Ok(())) => tracing::info!("certificate and key were read again"),
+            Some(Ok(())) => tracing::info!("reloaded the TLS certificate and key"),
             Some(Err(error)) => {
-                tracing::error!(error = %error, "the certificate in use stays: the one on the disk cannot be taken");
+                tracing::error!(error = %error, "cannot reload the TLS certificate; still using the old one");
             }
             None => {}
         }
     }
 
-    /// Becomes ready when the node must stop because of a failure.
+    /// Returns a channel that fires when the node must stop because of a failure.
     pub fn failure(&self) -> watch::Receiver<bool> {
         self.failure.watch()
     }
 
-    /// Lets requests under way finish, then stops node and journal. Returns whether all was well.
+    /// Drains in-flight requests, then stops the node and the journal. Returns `false` if a failure occurred.
     pub fn stop(self) -> bool {
-        // First of all: whoever leads next takes what comes while this node finishes what it has, and does not give it back.
+        // Step down first, so that the next leader takes new requests while this node drains, and does not transfer
+        // leadership back.
         let node = self.app.barrier.node();
         node.retire();
         if node.leads() && !node.is_alone() {
             let handing_over = Builder::new_current_thread().enable_time().build();
             if let Ok(Err(error)) = handing_over.map(|runtime| runtime.block_on(node.hand_over(None))) {
-                tracing::warn!(error = %error, "nobody took over before this node stops");
+                tracing::warn!(error = %error, "leadership transfer failed before shutdown");
             }
         }
         self.stop.send_replace(true);
@@ -358,7 +362,7 @@ impl Running {
                 Ok(())
             });
             if let Err(error) = given {
-                tracing::warn!(error = %error, "the last head of the audit stream was not given away");
+                tracing::warn!(error = %error, "could not publish the final audit stream head");
             }
         }
         self.app.seal();
@@ -368,7 +372,7 @@ impl Running {
             tracing::error!(error = %error, "the node did not stop cleanly; it recovers at the next start");
         }
         if !self.app.catch_up_audit() {
-            tracing::warn!("records of writes have no space in the audit file: the next start makes them of the log");
+            tracing::warn!("no space for pending audit records: the next start will rebuild them from the Raft log");
         }
         let journal = self.app.journal();
         if let Err(error) = journal.last_checkpoint(self.app.barrier.now()).and_then(|()| journal.sync()) {
@@ -381,10 +385,11 @@ impl Running {
     }
 }
 
-/// Makes the rows of a fresh installation: seals, keyring, mounts, policies, the root token. Leaves the barrier open.
+/// Writes the rows of a new installation: seals, keyring, mounts, policies and the root token. Leaves the barrier
+/// unsealed.
 ///
 /// # Errors
-/// Already initialised, or nothing can be written.
+/// Fails if the node is already initialised or the write fails.
 pub async fn initialise(
     worker: &Worker,
     request: Id,
@@ -395,7 +400,7 @@ pub async fn initialise(
     let app = &worker.app;
     let barrier = &app.barrier;
     let entropy = barrier.entropy();
-    // Two at once would seal rows under the keys of one and keep those of the other.
+    // Concurrent initialisations would encrypt rows with one set of keys and store the other.
     let _turn = app.rotating.lock().await;
     if seal::installation(worker.reader())?.is_some() {
         return Err(Refusal::malformed("Vault is already initialized"));
@@ -475,7 +480,7 @@ fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
     out
 }
 
-/// Sizes of the log.
+/// Returns the size settings of the Raft log.
 pub(crate) fn log_options(dev: Option<&Dev>) -> keyward_raft::log::Options {
     match dev {
         Some(_) => keyward_raft::log::Options {
@@ -498,14 +503,15 @@ pub(crate) fn open_journal(config: &Config, identity: Identity) -> Result<Journa
     };
     let journal = Journal::open(&config.data.join("audit"), identity.node, identity.incarnation, options)?;
     if let Some(cut) = journal.cut() {
-        tracing::warn!(?cut, "the last audit record was not written to its end before the last stop, and was cut");
+        tracing::warn!(?cut, "truncated an incomplete audit record left by the previous shutdown");
     }
     Ok(journal)
 }
 
-/// Records that were durable in the log but not yet in the audit file when the node died are written now: of entries that the
-/// state `held` before the start, up to the last one of them, from the log, which does not say what became of a command; of
-/// those that were applied since, as they are from here on.
+/// Writes audit records that were durable in the Raft log but not yet in the audit file when the node crashed.
+///
+/// Records up to `applied_index`, the last index applied before startup, are rebuilt from the log, which does not contain
+/// command outcomes. Entries applied since then are recorded normally.
 fn make_audit_good(node: &Node, held: u64, outcomes: &Outcomes) -> Result<(), BootError> {
     let missing = outcomes.first_missing()..=held;
     if !missing.is_empty() {
@@ -521,20 +527,21 @@ fn make_audit_good(node: &Node, held: u64, outcomes: &Outcomes) -> Result<(), Bo
     Ok(())
 }
 
-/// Who watches for changes goes on where they were before the start, as far as that is not long ago.
+/// Reloads recent events from the log, so that watchers can resume from their position before the restart.
 fn recall_events(node: &Node, held: u64, events: &Events) -> Result<(), BootError> {
     events
         .recall(held, |range| node.read_commands(range))
         .map_err(|source| BootError::File { path: "log".into(), source })
 }
 
-/// Marks the empty folder of a node that has peers, and makes that of a node that joined them a member's.
+/// Updates the "waiting for peers" marker: sets it in the empty data directory of a node with peers, and clears it once
+/// the node has joined.
 fn settle_waiting(config: &Config) -> Result<(), BootError> {
     let (data, has_peers) = (&config.data, !config.cluster.peers.is_empty());
     let settled = match waiting::is_marked(data) {
         false if has_peers => waiting::mark_if_new(data),
         false => Ok(()),
-        // A release that does not know the mark may have been initialised here.
+        // A release that predates the marker may have initialised this directory.
         true if kind_in_folder(data)?.is_some() => waiting::unmark(data),
         true if node::cluster_of(data)?.is_some() => waiting::discard(data),
         true if has_peers || pending::is_kept(data) => Ok(()),
@@ -554,7 +561,7 @@ fn listen(config: &mut Config) -> Result<Vec<std::net::TcpListener>, BootError> 
     Ok(listeners)
 }
 
-/// Runs something that needs a worker before there are any.
+/// Runs `work` with a temporary worker on the current thread, for use when no worker threads are running.
 pub(crate) fn on_this_thread<T>(
     app: &Arc<App>,
     work: impl AsyncFnOnce(Worker) -> Result<T, BootError>,
@@ -573,13 +580,13 @@ async fn note_start(worker: &Worker) {
     facts.kind = EventKind::SysStart;
     let mut recorded = worker.record(&facts, EventOutcome::Success, None).await;
     if worker.app.config.seal.peer_unseal {
-        // What a node was told in a file shows nowhere else.
+        // This setting comes from the configuration file and would otherwise not appear in the audit log.
         facts.set(EventKind::SysConfig, "administer", "system");
         facts.object = Some("peer unseal");
         recorded = worker.record(&facts, EventOutcome::Success, None).await;
     }
     if recorded.is_err() {
-        tracing::error!("the audit journal cannot be written: requests are refused until it can");
+        tracing::error!("the audit journal cannot be written: requests are rejected until it is writable");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Everything that plugs in, one line each: engines and log-in methods, faces, jobs, work in several steps, and calls between
-//! nodes. A new one is a folder and a line here.
+//! The plugin registry: secrets engines, auth methods, APIs, jobs, workflows and node-to-node calls. To add a plugin,
+//! write its module and list it here.
 
 use keyward_auth::{approle, cert, identity, jwt, kubernetes, token, userpass};
 use keyward_backup::status;
@@ -10,7 +10,7 @@ use keyward_secrets::engines::{cubbyhole, external, folder, kv1, kv2};
 use crate::api::{bulk, events, grants, native, policies, rest};
 use crate::sys;
 
-/// What the enforcement point knows.
+/// All plugins available to the request pipeline.
 pub static REGISTRY: Registry = Registry {
     engines: &[
         &kv2::ENGINE,

@@ -1,4 +1,4 @@
-//! The server's own paths, below `sys/`: a file or folder for each family.
+//! The system backend at `sys/`, with one module per group of endpoints.
 
 pub mod audit;
 
@@ -31,7 +31,7 @@ use keyward_core::tables::engine::Stands;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
-/// All paths below `sys/`.
+/// The engine that serves all paths under `sys/`.
 pub static ENGINE: Engine = Engine {
     kind: "system",
     stands: Stands::Fixed("sys/"),
@@ -71,14 +71,15 @@ pub static ENGINE: Engine = Engine {
     ..Engine::SECRETS
 };
 
-/// Where a list of names takes a path.
+/// Prefixes under which a list request may name a folder.
 const LISTED: [&str; 7] =
     ["mounts/", "auth/", "remount/status/", "policies/", "policy/", "leases/", "plugins/catalog/"];
 
-/// One name, one path: what the policy judged is what the handler takes.
+/// Returns whether a path is non-canonical. Each object has exactly one path, so that the handler acts on the path that
+/// the policy authorised.
 fn is_no_path(rest: &str, operation: Operation) -> bool {
     let listing = matches!(operation, Operation::List | Operation::Scan);
-    // A preflight names a mount, with its slash, and changes nothing.
+    // A preflight request names a mount with its trailing slash, and is read-only.
     let ends = rest.ends_with('/') && !rest.starts_with("internal/ui/mounts/");
     let below = |place: &&str| rest.strip_prefix(*place).is_some_and(|path| !path.is_empty());
     let listed = listing && LISTED.iter().any(below);

@@ -1,4 +1,4 @@
-//! A node for tests: it listens to nobody and runs no jobs.
+//! An in-process test node with no listeners and no background jobs.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
@@ -27,17 +27,17 @@ use tokio::runtime::{Builder, LocalOptions};
 
 use crate::boot::{self, Dev};
 
-/// Runs `test` on a worker of a node that serves nobody and runs no jobs, with a root token `root` and a clock that stands.
+/// Runs `test` on a worker of a test node, with the root token `root` and a manual clock.
 pub(crate) fn on_a_node(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
     on_a_node_with(|_| {}, test);
 }
 
-/// The same with another configuration than the default one.
+/// Like [`on_a_node`], but `set` can change the configuration.
 pub(crate) fn on_a_node_with(set: impl FnOnce(&mut Config), test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
     on_a_node_of(&crate::plugins::REGISTRY, set, test);
 }
 
-/// The same with other engines.
+/// Like [`on_a_node_with`], with a custom plugin registry.
 pub(crate) fn on_a_node_of(
     registry: &'static Registry,
     set: impl FnOnce(&mut Config),
@@ -86,12 +86,12 @@ pub(crate) fn on_a_node_of(
     });
 }
 
-/// A request as it comes from the wire.
+/// Builds a request as the HTTP layer would.
 pub(crate) fn request(worker: &Worker, token: &str, method: &str, path: &str, body: &str) -> Request {
     request_with(worker, &[("x-vault-token", token)], method, path, body)
 }
 
-/// The same with these fields.
+/// Like [`request`], with the given headers.
 pub(crate) fn request_with(
     worker: &Worker,
     fields: &[(&'static str, &str)],
@@ -111,18 +111,18 @@ pub(crate) fn request_with(
     head.with_body(id, now, headers, Bytes::copy_from_slice(body.as_bytes()), source).unwrap()
 }
 
-/// Status and body of the answer to such a request.
+/// Builds and executes a request, and returns the response status and body.
 pub(crate) async fn ask(worker: &Rc<Worker>, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
     answer(worker, request(worker, token, method, path, body)).await
 }
 
-/// Status and body of the answer to a request.
+/// Executes `request` and returns the response status and body.
 pub(crate) async fn answer(worker: &Rc<Worker>, request: Request) -> (u16, Value) {
     let answer = pep::enforce(worker, &Rc::new(request)).await.unwrap();
     (answer.status, serde_json::from_slice(&answer.body(Id::ZERO)).unwrap_or_default())
 }
 
-/// The records of the node's audit, in order, without its checkpoints' signatures being looked at.
+/// Returns the node's audit records in order, without verifying checkpoint signatures.
 pub(crate) fn records(worker: &Worker) -> Vec<Value> {
     let files = std::fs::read_dir(worker.app.config.data.join("audit")).unwrap();
     let files =

@@ -1,4 +1,4 @@
-//! A look at the files that a configuration names, without a start.
+//! Checks the files named in a configuration without starting a node.
 
 use std::io;
 use std::path::Path;
@@ -12,11 +12,11 @@ use keyward_node::key_file;
 use keyward_node::tls;
 use keyward_node::tls::TlsError;
 
-/// Reads certificate and keys as a start would, and gives what the operator should know of them. What this user may not read
-/// is told, too: the server's user may.
+/// Reads the certificate and keys as startup would, and returns warnings for the operator. A file that the current user
+/// cannot read is only a warning, since the server's user may have access.
 ///
 /// # Errors
-/// A server cannot start with these files.
+/// Fails if a server cannot start with these files.
 pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
     let mut told = Vec::new();
     if let (Tls::Files, Some(certificate), Some(key)) =
@@ -32,12 +32,12 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
     }
     if let Some(path) = &config.cluster.secret_file {
         if config.cluster.advertise.as_ref().is_none_or(|own| !config.cluster.peers.contains(own)) {
-            told.push("`cluster.peers` does not list this node: no start unless `--advertise` names its entry".into());
+            told.push("`cluster.peers` does not list this node: the server will not start unless `--advertise` names its entry".into());
         }
         match key_file::read(path) {
             Ok(Some(_)) => told.extend(files::open_to_others(path)),
             _ => told.push(format!(
-                "{}: `cluster.secret_file` is missing, not 32 bytes in base64, or you may not read it: no start without it",
+                "{}: `cluster.secret_file` is missing, not 32 bytes in base64, or not readable: the server will not start without it",
                 path.display()
             )),
         }
@@ -45,7 +45,7 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
     let folder = config.audit.stream.as_deref().and_then(Path::parent).filter(|folder| !folder.as_os_str().is_empty());
     if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
         told.push(format!(
-            "{}: this folder for `audit.stream` is not there, or you may not look: the stream waits until it is",
+            "{}: the directory for `audit.stream` is missing or not accessible: the stream waits until it exists",
             folder.display()
         ));
     }
@@ -55,14 +55,14 @@ pub fn inspect(config: &Config, now_s: i64) -> Result<Vec<String>, BootError> {
     {
         if let Some(folder) = folder.as_ref().filter(|folder| !folder.is_dir()) {
             told.push(format!(
-                "{}: this folder for `enforcement.{setting}` is not there, or you may not look: its mounts have no secrets",
+                "{}: the directory for `enforcement.{setting}` is missing or not accessible: its mounts will have no secrets",
                 folder.display()
             ));
         }
     }
     if enforcement.strict && enforcement.yaml_vault_path.is_some() {
         told.push(
-            "`enforcement.yaml_vault_path` changes nothing: with `enforcement.strict` no YAML file is used".to_owned(),
+            "`enforcement.yaml_vault_path` has no effect: with `enforcement.strict` no YAML file is used".to_owned(),
         );
     }
     Ok(told)
@@ -74,7 +74,7 @@ fn unless_barred(found: Result<Vec<String>, BootError>) -> Result<Vec<String>, B
             if source.kind() == io::ErrorKind::PermissionDenied =>
         {
             Ok(vec![format!(
-                "{}: you may not read it: run this as the server's user to have it checked",
+                "{}: permission denied: run this as the server's user to check it",
                 path.display()
             )])
         }
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_without_its_folder_is_told() {
+    fn warns_about_missing_audit_stream_directory() {
         let mut config =
             Config { seal: keyward_node::config::Seal { kind: SealKind::Shamir, ..Default::default() }, ..Config::default() };
         for (stream, lines) in [("stdout", 0), ("/nowhere/audit.jsonl", 1), ("/tmp/audit.jsonl", 0)] {

@@ -1,4 +1,4 @@
-//! The first part, on a node that does not run: what it knows, and the step that cannot be taken back.
+//! Offline phase of quorum recovery: inspects a stopped node and, irreversibly, makes it the only member.
 
 use std::borrow::Cow;
 use std::fs;
@@ -23,7 +23,7 @@ use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
 use keyward_model::SystemClock;
 
-/// A stopped node, held so that it cannot be started meanwhile.
+/// A stopped node, locked so that it cannot be started during recovery.
 pub struct Stopped {
     config: Config,
     node: Id,
@@ -35,30 +35,30 @@ pub struct Stopped {
     _store: Store,
 }
 
-/// A member that would be left out.
+/// A member that recovery would remove.
 #[derive(Debug, Clone)]
 pub struct Other {
-    /// The number that Raft knows it by.
+    /// Raft node id.
     pub number: u64,
-    /// What it counts for; `None` if it was let in and not added yet.
+    /// Raft role; `None` if the node was admitted but not yet added to the membership.
     pub role: Option<Role>,
-    /// What the state knows of it, if it has a row.
+    /// The node's row in the state, if any.
     pub row: Option<NodeRow>,
-    /// Host and port where it is reached: as its row says, or else as the log does.
+    /// Cluster address (host and port), from the row or else from the Raft log.
     pub address: Option<String>,
 }
 
 impl Stopped {
-    /// Opens the data folder of a node that does not run.
+    /// Opens the data directory of a stopped node.
     ///
     /// # Errors
-    /// It runs, is another user's, was never initialised, is damaged, is no member of a cluster with others, or was removed:
-    /// the state that it would go on with says that it is none of it.
+    /// Fails if the node is running, belongs to another user, was never initialised, is corrupt, has no peers, or was
+    /// removed (its own state would then exclude it from the recovered cluster).
     pub fn open(config: &Config, entropy: Arc<dyn Entropy>) -> Result<Self, BootError> {
         let refuse = |why: &str| Err(ClusterError::Content(format!("{}: {why}", config.data.display())).into());
         if !config.data.join("state").exists() {
             return refuse(
-                "there is no node here: name its data folder with --data, or its configuration with --config",
+                "there is no node here: specify its data directory with --data, or its configuration with --config",
             );
         }
         let folder = fs::metadata(&config.data);
@@ -71,11 +71,11 @@ impl Stopped {
         let (node, number) = (identity.node, identity.raft_id());
         let log = super::log_options(None);
         let survivor = Survivor::open(number, config.data.join("log"), log, &store, entropy, Arc::new(SystemClock))?;
-        // Only now: the log may say more than the state did.
+        // Read the state only now: the log may have been ahead of it.
         let reader = store.reader()?;
         let Some(installation) = seal::installation(&reader)? else {
             return refuse(
-                "this node was never initialised and never got the state of a cluster: it has nothing to go on with",
+                "this node was never initialised and never received a cluster's state: there is no data to recover",
             );
         };
         if rows::is_gone(&reader, number)? {
@@ -85,39 +85,39 @@ impl Stopped {
         drop(reader);
         let begun = Recovery::read(&config.data.join("cluster"))?.is_some();
         if survivor.is_alone() && !begun {
-            return refuse("this node is alone: it needs nobody else, there is nothing to recover from");
+            return refuse("this node is the only member of its cluster: there is nothing to recover from");
         }
         let journal = super::open_journal(config, identity)?;
         let cluster = installation.cluster;
         Ok(Self { config: config.clone(), node, number, cluster, rows, survivor, journal, _store: store })
     }
 
-    /// The node's id.
+    /// Returns the node's id.
     pub fn node(&self) -> Id {
         self.node
     }
 
-    /// The cluster that it is of.
+    /// Returns the id of the node's cluster.
     pub fn cluster(&self) -> Id {
         self.cluster
     }
 
-    /// What it knows.
+    /// Returns the node's surviving Raft state.
     pub fn remains(&self) -> &Remains {
         self.survivor.remains()
     }
 
-    /// What it counts for; `None` if it is no member as far as it knows.
+    /// Returns the node's role, or `None` if its last known membership does not include it.
     pub fn role(&self) -> Option<Role> {
         self.remains().members.iter().find(|member| member.node == self.number).map(|member| member.role)
     }
 
-    /// How many voters there are, this node included if it is one.
+    /// Returns the number of voters, including this node if it is one.
     pub fn voters(&self) -> usize {
         self.remains().members.iter().filter(|member| member.role == Role::Voter).count()
     }
 
-    /// Everybody else, by number.
+    /// Returns all other members, sorted by Raft node id.
     pub fn others(&self) -> Vec<Other> {
         let members = &self.remains().members;
         let mut numbers: Vec<u64> = members.iter().map(|member| member.node).collect();
@@ -133,10 +133,10 @@ impl Stopped {
         numbers.into_iter().filter(|number| *number != self.number).map(other).collect()
     }
 
-    /// Makes this node the only member. Recorded in its audit trail before, and after.
+    /// Makes this node the only member. Writes an audit record before and after.
     ///
     /// # Errors
-    /// Something cannot be written. Whatever was, it can be tried again.
+    /// Fails if a write fails. It is always safe to retry.
     pub fn recover(self, clock: &dyn Clock, entropy: &dyn Entropy) -> Result<Recovery, BootError> {
         let last = self.remains().last.map_or((0, 0), |last| (last.index, last.term));
         let recovery = Recovery::begin(Id::random(entropy), clock.now(), last);
@@ -177,7 +177,8 @@ impl std::fmt::Debug for Stopped {
     }
 }
 
-/// Removes the marker of a restore that was interrupted before its state was installed: the node goes on as it was.
+/// Removes the marker of a restore that was interrupted before its state was installed, so the node continues
+/// unchanged.
 pub(super) fn forget_void_restore(data: &Path) -> Result<(), BootError> {
     let folder = data.join("cluster");
     let Some(begun) = Recovery::read(&folder)?.filter(|begun| begun.restore.is_some()) else { return Ok(()) };
@@ -188,11 +189,11 @@ pub(super) fn forget_void_restore(data: &Path) -> Result<(), BootError> {
     Ok(())
 }
 
-/// Why the user `me` may not work in the folder of `owner`, who could not read what it leaves there.
+/// Returns an error message unless `me` is the directory's `owner`, who could not read files written by another user.
 fn of_another_user(owner: u32, me: u32) -> Option<String> {
     (owner != me).then(|| {
         format!(
-            "it belongs to the user with the number {owner}, and this is run by {me}: the server could not read what is \
+            "it is owned by uid {owner}, but this command runs as uid {me}: the server could not read the files \
              written here\nrun it as that user: sudo -u '#{owner}' keyward operator recover …"
         )
     })
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn not_even_root_works_in_the_folder_of_another_user() {
+    fn rejects_directory_of_another_user_even_for_root() {
         assert_eq!(of_another_user(998, 998), None);
         assert!(of_another_user(998, 0).unwrap().contains("sudo -u '#998'"));
     }

@@ -1,4 +1,4 @@
-//! Whole servers, asked over HTTP.
+//! Tests of complete servers over HTTP.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -18,7 +18,7 @@ pub(crate) fn config(folder: &Path) -> Config {
     Config { data: folder.join("data"), listen, ..Config::default() }
 }
 
-/// One exchange on a connection of its own.
+/// Sends one request on a new connection.
 pub(crate) fn ask(address: SocketAddr, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
     let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();
@@ -34,7 +34,7 @@ pub(crate) fn ask(address: SocketAddr, token: &str, method: &str, path: &str, bo
 }
 
 #[test]
-fn recovery_shares_open_an_installation_whose_key_file_is_lost() {
+fn recovery_shares_unseal_when_key_file_is_lost() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
     let address = running.app.config.listen.address;
@@ -60,7 +60,7 @@ fn recovery_shares_open_an_installation_whose_key_file_is_lost() {
 }
 
 #[test]
-fn without_recovery_shares_a_lost_key_file_is_said_at_the_start() {
+fn lost_key_file_without_recovery_shares_fails_startup() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
     assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
@@ -71,7 +71,7 @@ fn without_recovery_shares_a_lost_key_file_is_said_at_the_start() {
 }
 
 #[test]
-fn a_key_file_that_does_not_open_the_data_is_said_with_what_to_do() {
+fn unusable_key_file_error_gives_remedy() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
     let shape = json!({ "recovery_shares": 1, "recovery_threshold": 1 }).to_string();
@@ -84,13 +84,13 @@ fn a_key_file_that_does_not_open_the_data_is_said_with_what_to_do() {
     assert!(error.contains("wrong key") && error.contains("recovery shares: keyward operator unseal"), "{error}");
 
     fs::remove_file(&path).unwrap();
-    fs::create_dir(&path).unwrap(); // root may read any file, but no folder
+    fs::create_dir(&path).unwrap(); // root can read any file, but reading a directory fails
     let error = start(config(folder.path()), None).unwrap_err().to_string();
     assert!(error.contains("the key file cannot be read") && error.contains("the server's user"), "{error}");
 }
 
 #[test]
-fn a_node_keeps_its_name_until_it_gets_another() {
+fn node_name_persists_until_changed() {
     let folder = tempfile::tempdir().unwrap();
     for (told, called) in [(Some("one"), "one"), (None, "one"), (Some("two"), "two"), (None, "two")] {
         let mut config = config(folder.path());
@@ -102,7 +102,7 @@ fn a_node_keeps_its_name_until_it_gets_another() {
 }
 
 #[test]
-fn a_key_file_is_read_as_editors_save_it() {
+fn key_file_may_have_bom_and_crlf() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
     assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
@@ -116,10 +116,10 @@ fn a_key_file_is_read_as_editors_save_it() {
 }
 
 #[test]
-fn time_does_not_go_back_over_a_restart_or_with_a_state_from_elsewhere() {
+fn time_is_monotonic_across_restart_and_snapshot_install() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
-    // As if whoever led before had a clock that goes before.
+    // Simulate a previous leader whose clock was ahead.
     let ahead = running.app.barrier.now().plus_seconds(240);
     running.app.barrier.generations().note_time(ahead);
     assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
@@ -131,19 +131,19 @@ fn time_does_not_go_back_over_a_restart_or_with_a_state_from_elsewhere() {
         Applied::new(Arc::clone(&generations), keys, sessions, outcomes, Box::new(|error| panic!("{error}")));
     keyward_raft::Observer::replaced(&observer, &app.store);
     drop(observer);
-    assert!(generations.newest() >= ahead, "with a state from elsewhere");
+    assert!(generations.newest() >= ahead, "after a snapshot install");
 
     assert!(running.stop());
     let running = start(config(folder.path()), None).unwrap();
     let barrier = &running.app.barrier;
-    assert!(barrier.judged_at() >= ahead, "over a restart");
+    assert!(barrier.judged_at() >= ahead, "after a restart");
     barrier.generations().note_time(barrier.now().plus_seconds(366 * 86_400));
     assert!(barrier.judged_at() < barrier.now().plus_seconds(301), "a clock that was wrong by a year");
     assert!(running.stop());
 }
 
 #[test]
-fn a_node_that_asks_nobody_is_sealed_by_whoever_wants_it() {
+fn sealing_an_idle_sealed_node_needs_no_token() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = config(folder.path());
     (config.seal.kind, config.seal.peer_unseal) = (SealKind::Shamir, true);
@@ -165,7 +165,7 @@ fn a_node_that_asks_nobody_is_sealed_by_whoever_wants_it() {
 }
 
 #[test]
-fn what_an_operator_asks_needs_an_operator() {
+fn operator_endpoints_require_privileges() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev { root_token: Some("root".into()) };
     let running = start(config(folder.path()), Some(&dev)).unwrap();
@@ -192,7 +192,7 @@ fn what_an_operator_asks_needs_an_operator() {
 }
 
 #[test]
-fn a_value_larger_than_a_log_entry_is_refused_with_its_size() {
+fn rejects_value_larger_than_log_entry_with_its_size() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev { root_token: Some("root".into()) };
     let running = start(config(folder.path()), Some(&dev)).unwrap();
@@ -205,7 +205,7 @@ fn a_value_larger_than_a_log_entry_is_refused_with_its_size() {
 }
 
 #[test]
-fn what_closed_a_mount_goes_on_after_a_restart() {
+fn mount_upgrade_and_removal_resume_after_restart() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev { root_token: Some("root".into()) };
     let running = start(config(folder.path()), Some(&dev)).unwrap();
@@ -214,7 +214,7 @@ fn what_closed_a_mount_goes_on_after_a_restart() {
         assert_eq!(ask(address, "root", "POST", &format!("sys/mounts/{mount}"), r#"{"type":"kv"}"#).0, 204);
         assert_eq!(ask(address, "root", "PUT", &format!("{mount}/a/b"), r#"{"k":"v"}"#).0, 204);
     }
-    // As a crash leaves them that comes right after the first command.
+    // Simulate a crash right after the first command.
     on_this_thread(&running.app, async |worker| {
         let tables = worker.tables().unwrap();
         for (path, closed) in [("raised/", Closed::Raising), ("removed/", Closed::Removing)] {
@@ -240,7 +240,7 @@ fn what_closed_a_mount_goes_on_after_a_restart() {
 }
 
 #[test]
-fn the_data_folder_and_all_in_it_are_the_owners_alone() {
+fn data_directories_are_owner_only() {
     use std::os::unix::fs::PermissionsExt as _;
     let folder = tempfile::tempdir().unwrap();
     let mut config = config(folder.path());
@@ -254,7 +254,7 @@ fn the_data_folder_and_all_in_it_are_the_owners_alone() {
 }
 
 #[test]
-fn records_of_writes_that_a_crash_kept_from_the_audit_file_are_made_at_the_next_start() {
+fn missing_audit_records_are_replayed_at_startup() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev { root_token: Some("root".into()) };
     let running = start(config(folder.path()), Some(&dev)).unwrap();
@@ -277,8 +277,8 @@ fn records_of_writes_that_a_crash_kept_from_the_audit_file_are_made_at_the_next_
     let last = recorded(&running);
     assert!(last > 0);
     assert!(running.stop());
-    // The files are gone, which the state knows: a new stream has to be asked for. Then everything that the log holds is
-    // there again after a start.
+    // The state detects the missing files, so a new stream must be started explicitly. The next start then restores
+    // every record that is still in the Raft log.
     fs::remove_dir_all(folder.path().join("data/audit")).unwrap();
     let error = start(config(folder.path()), None).unwrap_err().to_string();
     assert!(error.contains("ends at record 0"), "{error}");
@@ -299,7 +299,7 @@ fn records_of_writes_that_a_crash_kept_from_the_audit_file_are_made_at_the_next_
 }
 
 #[test]
-fn an_audit_stream_whose_end_was_cut_off_is_told_at_the_start() {
+fn truncated_audit_stream_fails_startup() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
     assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
@@ -316,7 +316,7 @@ fn an_audit_stream_whose_end_was_cut_off_is_told_at_the_start() {
     fs::write(&file, lines[..lines.len() - 3].concat()).unwrap();
     let error = start(config(folder.path()), None).unwrap_err().to_string();
     assert!(error.contains("its end was cut off"), "{error}");
-    // Another history of the same length.
+    // A forged history of the same length.
     let forged: Vec<String> = lines.iter().map(|line| line.replace("\"AUTH_FAILURE\"", "\"AUTH_SUCCESS\"")).collect();
     fs::write(&file, forged.concat()).unwrap();
     assert!(start(config(folder.path()), None).is_err());
@@ -326,7 +326,7 @@ fn an_audit_stream_whose_end_was_cut_off_is_told_at_the_start() {
 }
 
 #[test]
-fn a_sealed_node_tells_its_numbers_where_that_is_said() {
+fn sealed_node_serves_metrics_only_with_open_metrics() {
     for (open_metrics, status) in [(false, 503), (true, 200)] {
         let folder = tempfile::tempdir().unwrap();
         let mut config = config(folder.path());
@@ -338,14 +338,14 @@ fn a_sealed_node_tells_its_numbers_where_that_is_said() {
             let gauges = told["Gauges"].as_array().unwrap();
             let sealed = gauges.iter().find(|gauge| gauge["Name"] == "keyward_sealed").unwrap();
             assert_eq!(sealed["Value"], 1.0);
-            assert_eq!(running.app.journal().head().0, 1, "the start is recorded, and no scrape");
+            assert_eq!(running.app.journal().head().0, 1, "startup is audited, scrapes are not");
         }
         assert!(running.stop());
     }
 }
 
 #[test]
-fn records_that_waited_for_space_are_written_with_no_write_after_them_and_before_a_stop() {
+fn pending_audit_records_are_flushed_when_idle_and_on_shutdown() {
     let folder = tempfile::tempdir().unwrap();
     let (audit, away) = (folder.path().join("data/audit"), folder.path().join("away"));
     let mut small = config(folder.path());
@@ -355,13 +355,13 @@ fn records_that_waited_for_space_are_written_with_no_write_after_them_and_before
     let root = ask(address, "", "POST", "sys/init", "{}").1["root_token"].as_str().unwrap().to_owned();
     let applied = || app.store.reader().unwrap().meta().unwrap().applied.unwrap().index;
     let run_late = || {
-        // The next file cannot be made.
+        // Prevent the next segment file from being created.
         fs::rename(&audit, &away).unwrap();
         for number in 0.. {
             if app.audit_is_late() {
                 break;
             }
-            assert!(number < 10_000, "the file does not end");
+            assert!(number < 10_000, "the segment never fills up");
             ask(address, &root, "PUT", "cubbyhole/x", &json!({ "x": number }).to_string());
         }
         let waits = applied();
@@ -370,7 +370,7 @@ fn records_that_waited_for_space_are_written_with_no_write_after_them_and_before
         waits
     };
     let waits = run_late();
-    until("what waited is written", || !app.audit_is_late());
+    until("pending records are written", || !app.audit_is_late());
     assert!(app.journal().last_index() >= waits);
     let waits = run_late();
     assert!(running.stop());
@@ -378,7 +378,7 @@ fn records_that_waited_for_space_are_written_with_no_write_after_them_and_before
 }
 
 #[test]
-fn data_in_a_format_of_a_newer_release_is_refused() {
+fn rejects_data_format_of_newer_release() {
     let folder = tempfile::tempdir().unwrap();
     let running = start(config(folder.path()), None).unwrap();
     assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);

@@ -3,16 +3,16 @@ use keyward_core::tables::engine::Stands;
 
 use super::REGISTRY;
 
-/// The table of endpoints, so that who may reach what shows in a diff.
+/// Keeps the endpoint table in the docs current, so that changes to access rules show up in diffs.
 #[test]
-fn the_page_of_endpoints_is_the_table() {
+fn endpoints_page_is_up_to_date() {
     let page = page();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/endpoints.md");
     if std::env::var_os("KEYWARD_BLESS").is_some() {
         std::fs::write(path, &page).unwrap();
     }
     let stands = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(stands == page, "run this test with KEYWARD_BLESS=1 to write docs/internals/endpoints.md anew");
+    assert!(stands == page, "run this test with KEYWARD_BLESS=1 to regenerate docs/internals/endpoints.md");
 }
 
 fn page() -> String {
@@ -46,7 +46,7 @@ fn row(out: &mut String, place: &str, endpoint: &Endpoint) {
     let changes = if endpoint.changes { "yes" } else { "" };
     let (name, at, needs) = (endpoint.name, endpoint.at, endpoint.guard.shown());
     let row = format!("| {name} | `{place}{at}` | {} | {needs} | {runs} | {changes} |\n", verbs.join(", "));
-    // Several engines have the same endpoints.
+    // Several engines share endpoints.
     if !out.contains(&row) {
         out.push_str(&row);
     }
@@ -60,7 +60,7 @@ fn endpoints_are_declared_in_full() {
         let open = matches!(endpoint.guard, Guard::Nothing);
         assert!(
             !open || endpoint.runs != Runs::ReadPoint,
-            "{} is open and answers with data of the state",
+            "{} is unauthenticated but returns replicated state",
             endpoint.name
         );
     }

@@ -1,7 +1,7 @@
-//! What the audit calls things: `audit/resolve`, and `sys/audit-hash/…` as clients of Vault know it.
+//! Resolves the hashed names in audit records: `audit/resolve` and Vault's `sys/audit-hash/…`.
 //!
-//! Records name secrets and tokens by hashes. Whoever may ask here can tell from the records who read what, so each look-up
-//! is recorded, with the reference that was looked up.
+//! Records identify secrets and tokens by hash. A caller of these endpoints can work out who read what, so every lookup
+//! is itself audited, with the reference that was looked up.
 
 mod devices;
 
@@ -30,18 +30,18 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
-/// Most references and tokens that one request may ask for.
+/// Maximum number of references and tokens per request.
 const NAMES_MAX: usize = 256;
-/// Rows that are looked through before other requests get a turn.
+/// Rows scanned before yielding to other requests.
 const PIECE_ROWS: usize = 256;
-/// The audit, as clients of Vault name a device: by the path that `keyward audit list` shows, or as most Vaults call theirs.
+/// Accepted audit device names: the paths shown by `keyward audit list`, and the name most Vault installations use.
 const DEVICES: [&str; 3] = ["audit", "stream", "file"];
 
 const FIELDS: [Field; 5] =
     [Field::text("uri"), Field::text("accessor"), Field::text("ref"), Field::texts("refs"), Field::texts("tokens")];
 const HASHED: [Field; 2] = [Field::captured("path"), Field::text("input")];
 
-/// Below `sys/`.
+/// Audit endpoints under `sys/`.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.audit-hash", at: "audit-hash/**", act: Act::Now(hash), ..SYS_QUERY },
     Endpoint { name: "sys.audit", at: "audit", act: Act::Now(devices::list), ..SYS_READ },
@@ -54,7 +54,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         ..SYS_QUERY
     },
 ];
-/// `audit/resolve`.
+/// The engine that serves `audit/resolve`.
 pub static RESOLVE: Engine = Engine {
     kind: "audit",
     stands: Stands::Fixed("audit/resolve"),
@@ -68,11 +68,11 @@ pub static RESOLVE: Engine = Engine {
     ..Engine::SECRETS
 };
 
-/// Tells by which references records name a secret (`uri`) and a token (`accessor`), and what references (`ref`, `refs`) and
-/// hashes of accessors (`tokens`) stand for, as far as that exists still.
+/// Returns the references that records use for a secret (`uri`) or token (`accessor`). In the other direction, resolves
+/// references (`ref`, `refs`) and accessor hashes (`tokens`) to objects that still exist.
 ///
 /// # Errors
-/// Nothing asked, or too much.
+/// Fails if the request has nothing to resolve, or too much.
 async fn resolve(context: &Context<'_>) -> Result<Answer, Refusal> {
     let text = |name: &str| Ok::<_, Refusal>(context.params.string(name)?.filter(|text| !text.is_empty()));
     let (uri, accessor, reference) = (text("uri")?, text("accessor")?, text("ref")?);
@@ -80,10 +80,10 @@ async fn resolve(context: &Context<'_>) -> Result<Answer, Refusal> {
     refs.extend(reference.map(|reference| reference.into_owned()));
     let tokens: BTreeSet<String> = context.params.strings("tokens")?.unwrap_or_default().into_iter().collect();
     if refs.len() + tokens.len() > NAMES_MAX {
-        return Err(Refusal::malformed(format!("at most {NAMES_MAX} references and tokens are resolved at once")));
+        return Err(Refusal::malformed(format!("at most {NAMES_MAX} references and tokens can be resolved per request")));
     }
     if uri.is_none() && accessor.is_none() && refs.is_empty() && tokens.is_empty() {
-        return Err(Refusal::malformed("say what to resolve: `uri`, `accessor`, `ref`, `refs` or `tokens`"));
+        return Err(Refusal::malformed("nothing to resolve: specify `uri`, `accessor`, `ref`, `refs` or `tokens`"));
     }
     let mut data = json!({});
     let mut asked = refs.clone();
@@ -108,7 +108,7 @@ async fn resolve(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&data), &FIELDS))
 }
 
-/// One record for each reference that was looked up. The request's own is that of the first.
+/// Writes one audit record per reference looked up. The request's own record covers the first.
 async fn record(context: &Context<'_>, asked: BTreeSet<String>) -> Result<(), Refusal> {
     let mut asked = asked.into_iter();
     let first = asked.next();
@@ -125,10 +125,11 @@ async fn record(context: &Context<'_>, asked: BTreeSet<String>) -> Result<(), Re
     Ok(())
 }
 
-/// `sys/audit-hash/file`: how records show `input`: a path as its reference, a token and an accessor as the hash of the accessor.
+/// Handles `sys/audit-hash/file`: returns `input` as it appears in records. A path maps to its reference, a token or
+/// accessor to the accessor's hash.
 ///
 /// # Errors
-/// Another device, or no input.
+/// Fails if the device is unknown or the input is empty.
 fn hash(context: &Context<'_>, device: &str) -> Result<Answer, Refusal> {
     if device.is_empty() {
         return Err(Refusal::UnsupportedPath);
@@ -151,8 +152,7 @@ fn hash(context: &Context<'_>, device: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::injected(&json!({ "hash": hash })), &HASHED))
 }
 
-/// Every reference by which records may name what `uri` stands for, the newest first: one for each key that references had,
-/// and each form of the URI.
+/// Returns every reference that records may use for `uri`, newest first: one per key epoch and form of the URI.
 fn references_of(context: &Context<'_>, uri: &str) -> Result<Vec<String>, Refusal> {
     let (keys, tables) = (context.keys()?, context.worker.tables()?);
     let name = uri.trim_start_matches('/');
@@ -166,7 +166,7 @@ fn references_of(context: &Context<'_>, uri: &str) -> Result<Vec<String>, Refusa
     Ok(epochs.flat_map(|epoch| forms.iter().map(|uri| epoch.resource_ref(uri)).collect::<Vec<_>>()).collect())
 }
 
-/// References that are sought, and the keys that they were made with.
+/// A search for the URIs behind a set of references, with the keys of their epochs.
 struct Sought {
     epochs: Vec<References>,
     left: BTreeSet<String>,
@@ -174,7 +174,7 @@ struct Sought {
 }
 
 impl Sought {
-    /// Looks whether what is at `path` of a mount is sought, by any of the references that it ever had.
+    /// Checks whether any current or past reference of `path` in `mount` is being searched for.
     fn look_at(&mut self, scheme: &str, mount: &str, path: &str) {
         let (uri, before) = references::forms(scheme, mount, path);
         for epoch in &self.epochs {
@@ -188,7 +188,7 @@ impl Sought {
     }
 }
 
-/// What these references stand for. Nothing but the keys can tell, so all that has a name is tried.
+/// Resolves references to URIs. References are keyed hashes, so every known name has to be tried.
 async fn uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<BTreeMap<String, String>, Refusal> {
     let keys = context.keys()?;
     let is_of = |epoch: u32| refs.iter().any(|one| one.starts_with(&format!("rr1.{epoch}.")));
@@ -208,7 +208,7 @@ async fn uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<BTreeMap<
 async fn look_through(context: &Context<'_>, mount: &Mount, sought: &mut Sought) -> Result<(), Refusal> {
     #[expect(
         clippy::disallowed_methods,
-        reason = "the right to `audit/resolve` includes the name behind any reference"
+        reason = "access to `audit/resolve` allows resolving any reference"
     )]
     let operator = OperatorAuthorization::assume(mount.id);
     let mut walk =
@@ -223,7 +223,7 @@ async fn look_through(context: &Context<'_>, mount: &Mount, sought: &mut Sought)
         }
         for path in &paths {
             sought.look_at(scheme, &mount.path, path);
-            // A listing is recorded with the folder.
+            // A list request is recorded with the folder's reference.
             let above = path.rfind('/').and_then(|end| path.get(..=end)).unwrap_or_default();
             if above != folder {
                 above.match_indices('/').filter_map(|(end, _)| above.get(..=end)).for_each(|above| {
@@ -237,7 +237,7 @@ async fn look_through(context: &Context<'_>, mount: &Mount, sought: &mut Sought)
     Ok(())
 }
 
-/// The tokens whose accessors have these hashes, as far as they live.
+/// Returns the existing tokens whose accessors have these hashes.
 async fn named(context: &Context<'_>, mut hashes: BTreeSet<String>) -> Result<BTreeMap<String, Value>, Refusal> {
     let keys = context.keys()?;
     let mut found = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! What a token may do on a path: `sys/capabilities`, `sys/capabilities-self`, `sys/capabilities-accessor`, and all of its
-//! rules at once.
+//! A token's capabilities on a path (`sys/capabilities`, `sys/capabilities-self`, `sys/capabilities-accessor`) and its
+//! resultant ACL.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use keyward_core::identity::token::Session;
 const PATH: Field = Field::texts("path");
 const PATHS: Field = Field::texts("paths");
 
-/// The family.
+/// Capability endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.capabilities",
@@ -56,13 +56,13 @@ fn resultant_acl(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(answer, &[]))
 }
 
-/// Whose rights are meant, looked for in the order in which the API refuses.
+/// The token whose capabilities are requested. It is resolved in stages, to keep the API's order of errors.
 enum Whose {
-    /// The bearer of this token. Whether there is one is asked when the first path is judged.
+    /// A token from the request, looked up only when the first path is evaluated.
     Bearer(Secret<String>),
-    /// A token that is known to live.
+    /// A token known to be valid.
     Known(Arc<Session>),
-    /// A token that has ended with this request, its last use.
+    /// A token whose last use was consumed by this request.
     Ended,
 }
 
@@ -99,7 +99,7 @@ fn missing_path() -> Refusal {
     Refusal::MalformedList("missing path".into())
 }
 
-/// The paths to judge. `paths` wins over `path`.
+/// Returns the paths to evaluate. `paths` takes precedence over `path`.
 fn paths(context: &Context<'_>) -> Result<Vec<String>, Refusal> {
     let (paths, path) = (context.params.strings("paths")?, context.params.strings("path")?);
     let given = paths.filter(|paths| !paths.is_empty()).or(path).unwrap_or_default();
@@ -109,7 +109,7 @@ fn paths(context: &Context<'_>) -> Result<Vec<String>, Refusal> {
     Ok(given)
 }
 
-/// The token in the parameters: a text, and nothing that could be read as one.
+/// Returns the `token` parameter. It must be a string; other types are not coerced.
 fn given(context: &Context<'_>) -> Result<Whose, Refusal> {
     let is_text = match context.params.get("token") {
         Some(Input::Json(raw)) => raw.kind() == Kind::String,
@@ -120,13 +120,13 @@ fn given(context: &Context<'_>) -> Result<Whose, Refusal> {
     given.map(Whose::Bearer).ok_or(Refusal::Unnamed("no token found".into()))
 }
 
-/// The caller's token, which may have ended by asking.
+/// Returns the caller's token, which this request may have used up.
 fn own(context: &Context<'_>) -> Result<Whose, Refusal> {
     let token = context.request.token().unwrap_or_default();
     Ok(context.worker.session(token)?.map_or(Whose::Ended, Whose::Known))
 }
 
-/// The token behind the accessor in the parameters.
+/// Returns the token identified by the `accessor` parameter.
 fn behind(context: &Context<'_>) -> Result<Whose, Refusal> {
     if context.params.string("accessor")?.is_none_or(|accessor| accessor.is_empty()) {
         return Err(Refusal::malformed("missing accessor"));

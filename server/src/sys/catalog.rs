@@ -1,4 +1,4 @@
-//! `sys/plugins/catalog`: the engines and log-in methods that are built in. Keyward runs no external plugins.
+//! `sys/plugins/catalog`: the built-in secrets engines and auth methods. Keyward runs no external plugins.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
-/// Vault's types of plugins.
+/// Vault's plugin types.
 const TYPES: [&str; 3] = ["auth", "database", "secret"];
 
-/// The family.
+/// Plugin catalog endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.plugins.catalog", at: "plugins/catalog", act: Act::Now(all), ..SYS_READ },
     Endpoint {
@@ -35,7 +35,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-/// The names by which mounts of this type are enabled.
+/// Returns the names of the mountable plugins of this type.
 fn names(context: &Context<'_>, of_type: &str) -> BTreeSet<&'static str> {
     let engines = Registry::of(&context.worker.app).engines.iter();
     engines

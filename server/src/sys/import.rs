@@ -1,4 +1,4 @@
-//! `sys/import/<source>`: what a Vault or an OpenBao kept comes here, a batch of items at a time.
+//! `sys/import/<source>`: imports data from Vault or OpenBao in batches.
 
 mod batch;
 
@@ -21,7 +21,7 @@ use keyward_wire::answer::Answer;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-/// The family.
+/// Import endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.import.read", at: "import/*", act: Act::Now(read), ..READ },
     Endpoint {
@@ -79,7 +79,7 @@ fn names(context: &Context<'_>, source: &str) -> Result<Answer, Refusal> {
     Ok(Answer::data(&json!(names)))
 }
 
-/// The mount here that came from the one with this UUID at the source, if it still stands.
+/// Returns the local mount imported from the source mount with this UUID, if it still exists.
 fn mount(context: &Context<'_>, source: Id, uuid: &str) -> Result<Option<Arc<Mount>>, Refusal> {
     let Some(id) = Fact::Mount(uuid).load(context.worker, source)? else { return Ok(None) };
     let tables = context.worker.tables()?;

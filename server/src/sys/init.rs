@@ -1,4 +1,4 @@
-//! `sys/init`, `sys/unseal`, `sys/seal`: from an empty folder to a server that can open its data, and back.
+//! `sys/init`, `sys/unseal` and `sys/seal`: initialising, unsealing and sealing a node.
 
 use keyward_cluster::ceremony::Unsealing;
 use keyward_cluster::seal_keys::{bad_shape, shape};
@@ -22,12 +22,12 @@ use serde_json::json;
 use super::status;
 use crate::boot;
 
-/// What somebody is told who opens a server by shares that has none. WHY: the server does not read the file for whoever asks, or
-/// anybody could undo what an operator sealed.
-const BY_KEY_FILE: &str = "this server is opened by its key file: give what stands in the file as the key (`keyward operator \
-                           unseal` does, on the server's machine), or restart the server; there are no shares";
+/// Error for an attempt to unseal with shares on a server that has none. The server does not read the key file on
+/// request, because anyone could then undo an operator's seal.
+const BY_KEY_FILE: &str = "this server is unsealed by its key file: pass the file's contents as the key (`keyward operator \
+                           unseal` does so on the server's machine), or restart the server; there are no shares";
 
-/// The family.
+/// Init, unseal and seal endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.init.read",
@@ -45,7 +45,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.seal", at: "seal", act: Act::Later(|context, _| Box::pin(seal_now(context))), ..OWN },
 ];
 
-/// What anybody may do to this node who has its keys. Of whoever seals it a token is demanded there.
+/// Template for node-local endpoints that need no token. `sys/seal` checks the token in its handler.
 const OWN: Endpoint = Endpoint { guard: Guard::Nothing, runs: Runs::ThisNode, ..SYS_WRITE };
 
 async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
@@ -57,7 +57,7 @@ async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
     if seal::installation(context.reader())?.is_some() {
         return Err(again(context, kind)?);
     }
-    // Vault's clients send zeros for the shares that they do not want.
+    // Vault clients send zero for share counts that they do not use.
     let recovers =
         kind == SealKind::KeyFile || given(context, "recovery_shares")? || given(context, "recovery_threshold")?;
     let recovery = || if recovers { shape(context, "recovery_shares", "recovery_threshold") } else { Ok(None) };
@@ -92,12 +92,12 @@ async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
         seal_keys::disclose(&mut body, "recovery_keys", &done.recovery_keys);
     }
     if kind == SealKind::Shamir {
-        context.worker.app.seal(); // Vault's rule: whoever holds the shares shows that they work
+        context.worker.app.seal(); // Vault's rule: the share holders must prove that the shares work
     }
     Ok(Answer::bare(200, &body))
 }
 
-/// What a second initialisation is told: as with Vault, first what is wrong with the shares that it asks for.
+/// Returns the error for a repeated initialisation. As in Vault, invalid share parameters are reported first.
 fn again(context: &Context<'_>, kind: SealKind) -> Result<Refusal, Refusal> {
     let asked = shape(context, "secret_shares", "secret_threshold")?;
     Ok(match asked {
@@ -106,7 +106,7 @@ fn again(context: &Context<'_>, kind: SealKind) -> Result<Refusal, Refusal> {
     })
 }
 
-/// Whether a number is given that is not 0.
+/// Returns whether `field` is present and non-zero.
 fn given(context: &Context<'_>, field: &str) -> Result<bool, Refusal> {
     Ok(context.params.int(field)?.unwrap_or(0) != 0)
 }
@@ -115,8 +115,8 @@ fn refuse_given(context: &Context<'_>, fields: &[&str; 2], kind: &str) -> Result
     if given(context, fields[0])? || given(context, fields[1])? {
         let instead = match kind {
             "keyfile" => {
-                "\nfor shares that open this server if its key file is lost, give recovery_shares and recovery_threshold; for one \
-                 that people open, start it with seal.kind = \"shamir\""
+                "\nfor shares that unseal this server if its key file is lost, set recovery_shares and recovery_threshold; to unseal \
+                 it manually with shares, start it with seal.kind = \"shamir\""
             }
             _ => "",
         };
@@ -160,12 +160,14 @@ async fn unseal(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(Answer::bare(200, &status::seal_status(context.worker)?))
 }
 
-/// Takes a share or a passphrase, and unseals if that was the last that was needed. One at a time, so that keys in place,
-/// which may have been rotated, are never overwritten. Nobody queues: each would have the whole state read once more.
+/// Accepts a share or passphrase, and unseals once the threshold is reached.
+///
+/// Attempts are exclusive, so that loaded keys, which may have been rotated, are never overwritten. Concurrent attempts
+/// fail instead of queueing, since each would read the whole state again.
 async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Result<(), Refusal> {
     let app = &context.worker.app;
     let Ok(_turn) = app.rotating.try_lock() else {
-        return Err(Refusal::Unavailable("the keys are being opened or changed by somebody else; try again".into()));
+        return Err(Refusal::Unavailable("another unseal or key change is in progress; try again".into()));
     };
     if !app.barrier.is_sealed() {
         return Ok(());
@@ -175,14 +177,14 @@ async fn unseal_with(context: &Context<'_>, seals: &Seals, given: &str) -> Resul
     context.record_first().await?;
     app.barrier.unseal(keys, &app.store)?;
     app.state::<Unsealing>().reset();
-    tracing::info!("people unsealed this node");
+    tracing::info!("an operator unsealed this node");
     app.cluster.hold.clear();
     keep_hold(context.worker).await;
     Ok(())
 }
 
-/// The root key that `given` unlocks; `None` while shares are missing. Unless `with` names the seal, `given` is tried as a key
-/// file and as the passphrase, and then counts as a share.
+/// Returns the root key that `given` unlocks, or `None` if more shares are needed. Unless `with` names the seal,
+/// `given` is tried as a key file, then as the passphrase, and finally counts as a share.
 async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<Option<RootKey>, Refusal> {
     let app = &context.worker.app;
     let wrong = || Refusal::malformed(format!("unable to retrieve stored keys: {}", seal_keys::WRONG));
@@ -212,7 +214,7 @@ async fn root_key(context: &Context<'_>, seals: &Seals, given: &str) -> Result<O
     seal_keys::unlock(seals, name, keys).await?.map(Some).ok_or_else(wrong)
 }
 
-/// The keys that the root key opens. Reads the whole state once, so it runs beside the event loop.
+/// Decrypts the keyring with the root key. Reads the whole state once, so it runs on a blocking thread.
 async fn open(context: &Context<'_>, root: RootKey) -> Result<OpenedKeys, Refusal> {
     let store = context.worker.app.store.clone();
     let open = move || seal::open_with(&store.reader().map_err(|_| OpenError::Unreadable)?, root);
@@ -225,19 +227,19 @@ async fn open(context: &Context<'_>, root: RootKey) -> Result<OpenedKeys, Refusa
     })
 }
 
-/// Needs update and sudo on `sys/seal`; when sealed already, nothing is left to protect.
+/// Seals the node. Requires `update` and `sudo` on `sys/seal`, unless the node is already sealed.
 async fn seal_now(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.note(|facts| facts.set(EventKind::SysSeal, "administer", "system"));
     let worker = context.worker;
     if worker.app.barrier.is_sealed() {
         let may_open = || {
-            Refusal::Unavailable("this node asks others to unseal it: stop it, or seal it when it is unsealed".into())
+            Refusal::Unavailable("this node is asking its peers to unseal it: stop it, or seal it once it is unsealed".into())
         };
         return if asker::may_ask(worker) { Err(may_open()) } else { Ok(Answer::no_content()) };
     }
     pep::demand_operator(context)?;
     context.record_first().await?;
-    // Before the keys go: nobody gives them back meanwhile, nor after a crash.
+    // Set the hold before dropping the keys, so that no peer unseals this node in between or after a crash.
     worker.app.cluster.hold.set();
     let kept = keep_hold(worker).await;
     worker.app.seal();
@@ -246,18 +248,18 @@ async fn seal_now(context: &Context<'_>) -> Result<Answer, Refusal> {
         return Ok(Answer::no_content());
     }
     Err(Refusal::Unavailable(
-        "this node is sealed; that people sealed it could not be kept, so another node may unseal it after a restart"
+        "this node is sealed, but the manual seal could not be persisted, so another node may unseal it after a restart"
             .into(),
     ))
 }
 
-/// Writes down whether people sealed this node; whether that is kept. What they did is done, whatever the disk says.
+/// Persists the manual-seal marker and returns whether that succeeded. The seal or unseal takes effect either way.
 async fn keep_hold(worker: &Worker) -> bool {
     let app = std::sync::Arc::clone(&worker.app);
     let kept = tokio::task::spawn_blocking(move || app.cluster.hold.keep()).await;
     let kept = kept.map_err(std::io::Error::other).flatten();
     if let Err(error) = &kept {
-        tracing::error!(error = %error, "whether this node was sealed by hand could not be kept for its next start");
+        tracing::error!(error = %error, "could not persist the manual-seal marker");
     }
     kept.is_ok()
 }

@@ -1,7 +1,7 @@
-//! The node's numbers, for Prometheus and as JSON: `sys/metrics`, which is `/metrics`, too.
+//! Node metrics in Prometheus and JSON formats, at `sys/metrics` and `/metrics`.
 //!
-//! They are looked at and written down when somebody asks. Labels are names of nodes and words of ours: nothing that a
-//! caller can invent, and no path. Every node tells of itself; only the leader knows how far the others are.
+//! Metrics are collected on each request. Label values are node names and fixed strings, never paths or caller input.
+//! Each node reports its own metrics; only the leader reports the progress of other members.
 
 mod backups;
 
@@ -33,16 +33,16 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
-/// What the texts are.
+/// Content types of the text formats.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PLAIN: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// What every name begins with.
+/// Prefix of all metric names.
 const PREFIX: &str = "keyward";
 
 type Labels = Vec<(&'static str, String)>;
 type Level = Gauge<u64, AtomicU64>;
 
-/// The family.
+/// The metrics endpoint.
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.metrics",
     at: "metrics",
@@ -62,19 +62,19 @@ fn tell(context: &Context<'_>) -> Result<Answer, Refusal> {
     })
 }
 
-/// How the numbers are to be written down.
+/// Output format of the metrics.
 enum Wanted {
-    /// As Vault's clients know them.
+    /// Vault's JSON format.
     Json,
-    /// As everything that reads Prometheus' text understands them.
+    /// Prometheus text format 0.0.4.
     Plain,
-    /// As Prometheus prefers them.
+    /// OpenMetrics, which Prometheus prefers.
     OpenMetrics,
 }
 
 impl Wanted {
-    /// `format` decides, and where it is not given the `Accept` of Prometheus does, as with Vault. OpenMetrics comes only to
-    /// those who name it.
+    /// Selects the format from the `format` parameter or else the `Accept` header, as Vault does. OpenMetrics is used
+    /// only if `Accept` names it.
     fn by(context: &Context<'_>) -> Result<Self, Refusal> {
         let accepted = context.request.headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
         let accepted = accepted.collect::<Vec<_>>().join(",");
@@ -86,12 +86,12 @@ impl Wanted {
             None | Some("") if kinds().next().is_some_and(is_open_metrics) => Ok(text),
             None | Some("") if accepted.contains("prometheus/telemetry") => Ok(text),
             None | Some("") => Ok(Self::Json),
-            Some(_) => Err(Refusal::malformed("`format` is `prometheus`, or not given, for JSON")),
+            Some(_) => Err(Refusal::malformed("`format` must be `prometheus`, or omitted for JSON")),
         }
     }
 }
 
-/// All numbers as they are now.
+/// Collects all metrics and encodes them as OpenMetrics.
 fn text(worker: &Worker) -> Result<String, Refusal> {
     let app = &worker.app;
     let status = app.barrier.node().status();
@@ -107,14 +107,14 @@ fn text(worker: &Worker) -> Result<String, Refusal> {
     page.grants(app);
     page.decisions(worker);
     let failing = app.state::<Kept>().failing.load(Ordering::Relaxed);
-    page.level("stores_unavailable", "Mounts whose store did not answer when it was last asked", failing);
+    page.level("stores_unavailable", "Mounts whose external store failed its last request", failing);
     page.certificates(app);
     let mut text = String::new();
     encode(&mut text, &page.0).map_err(|error| Refusal::internal(error.to_string()))?;
     Ok(text)
 }
 
-/// What is being written down.
+/// The metrics collected for one scrape.
 struct Page(Registry);
 
 impl Page {
@@ -128,52 +128,53 @@ impl Page {
 
     fn node(&mut self, app: &App, status: &Status) {
         let build = vec![("version", build::VERSION), ("api_version", build::API_VERSION)];
-        self.0.register("build", "The version that runs", Info::new(build));
+        self.0.register("build", "Version of the running server", Info::new(build));
         self.level("sealed", "Whether the node is sealed", u64::from(app.barrier.is_sealed()));
         let since = ConstGauge::new(app.barrier.sealed_since().map_or(0, |since| since.seconds()));
         self.0.register_with_unit(
             "sealed_since",
-            "Since when the node is sealed; 0 if it is not",
+            "Unix time at which the node was sealed; 0 if unsealed",
             Unit::Seconds,
             since,
         );
-        self.level("leads", "Whether this node leads", u64::from(status.leader == Some(status.node_id)));
-        self.level("leader_known", "Whether this node knows who leads", u64::from(status.leader.is_some()));
-        self.level("term", "The term of Raft that the node is in", status.term);
-        self.level("voters", "Nodes that vote", status.voters.len());
-        self.level("incarnation", "How many times the log was opened", status.incarnation);
-        self.count("integrity_errors", "How often data on the disk was not what was written", app.damage.get());
-        self.level("audit_late", "Whether records of writes wait for the audit file", u64::from(app.audit_is_late()));
+        self.level("leads", "Whether this node is the leader", u64::from(status.leader == Some(status.node_id)));
+        self.level("leader_known", "Whether this node has a known leader", u64::from(status.leader.is_some()));
+        self.level("term", "Current Raft term", status.term);
+        self.level("voters", "Number of voters", status.voters.len());
+        self.level("incarnation", "Number of times the Raft log was opened", status.incarnation);
+        self.count("integrity_errors", "Integrity check failures of data on disk", app.damage.get());
+        self.level("audit_late", "Whether audit records of writes are waiting to be written", u64::from(app.audit_is_late()));
         let behind = app.audit_stream.as_ref().map_or(0, AuditStream::behind);
-        self.level("audit_stream_lag_records", "Records that the plain stream of the audit does not have yet", behind);
+        self.level("audit_stream_lag_records", "Audit records not yet copied to the audit stream", behind);
     }
 
     fn log(&mut self, status: &Status) {
         let index = |index: Option<u64>| index.unwrap_or(0);
-        self.level("committed_index", "The last entry known to be committed", index(status.committed));
-        self.level("applied_index", "The last entry applied to the state", index(status.applied));
-        self.level("durable_index", "The last entry durable in the state itself", index(status.durable));
-        self.level("purged_index", "The last entry that the log let go", index(status.purged));
+        self.level("committed_index", "Index of the last entry known to be committed", index(status.committed));
+        self.level("applied_index", "Index of the last entry applied to the state", index(status.applied));
+        self.level("durable_index", "Index of the last entry durable in the state database", index(status.durable));
+        self.level("purged_index", "Index of the last entry purged from the log", index(status.purged));
         let bytes = ConstGauge::new(status.log_bytes);
-        self.0.register_with_unit("log", "The log on the disk", Unit::Bytes, bytes);
+        self.0.register_with_unit("log", "Size of the Raft log on disk", Unit::Bytes, bytes);
         let flush = ConstGauge::new(status.flush_time.as_secs_f64());
-        let help = "How long the last flush of the log took, or the present one has taken if that is more";
+        let help = "Duration of the last log flush, or of the current one if longer";
         self.0.register_with_unit("log_flush", help, Unit::Seconds, flush);
-        self.level("commands_waiting", "Commands that wait to be proposed", status.waiting);
-        self.level("disk_full", "Whether writes are refused for want of space", u64::from(status.disk_full));
+        self.level("commands_waiting", "Commands waiting to be proposed", status.waiting);
+        self.level("disk_full", "Whether writes are rejected for lack of disk space", u64::from(status.disk_full));
     }
 
     fn disk(&mut self, app: &App) {
         let Ok(space) = keyward_node::files::space(&app.config.data) else { return };
         let (free, size) = (ConstGauge::new(space.free), ConstGauge::new(space.size));
-        self.0.register_with_unit("disk_free", "Free space of the data folder's file system", Unit::Bytes, free);
-        self.0.register_with_unit("disk_size", "Size of the data folder's file system", Unit::Bytes, size);
+        self.0.register_with_unit("disk_free", "Free space on the data file system", Unit::Bytes, free);
+        self.0.register_with_unit("disk_size", "Size of the data file system", Unit::Bytes, size);
     }
 
-    /// The others, as the leader sees them; also one that lost its majority, since it is they who are silent.
+    /// Adds the leader's view of the other members. A leader that lost quorum reports it too, to show which members are
+    /// unresponsive.
     fn members(&mut self, worker: &Worker, status: &Status) {
         let (lag, silence) = (Family::<Labels, Level>::default(), Family::<Labels, Gauge<f64, AtomicU64>>::default());
-        // Names that cannot be read keep nobody from the numbers, which tell why.
+        // Unreadable node names must not block the metrics, which help to diagnose the cause.
         let nodes = rows::nodes(worker.reader()).unwrap_or_default();
         for member in status.members.iter().filter(|member| member.node != status.node_id) {
             let name = nodes.iter().find(|(number, _)| *number == member.node).map(|(_, row)| row.name.clone());
@@ -185,26 +186,26 @@ impl Page {
                 silence.get_or_create(&labels).set(heard_ms as f64 / 1000.0);
             }
         }
-        self.0.register("member_lag_entries", "Committed entries that a member is not known to have", lag);
-        self.0.register_with_unit("member_silence", "Since a member last answered", Unit::Seconds, silence);
+        self.0.register("member_lag_entries", "Committed entries not yet acknowledged by a member", lag);
+        self.0.register_with_unit("member_silence", "Time since a member last responded", Unit::Seconds, silence);
     }
 
     fn traffic(&mut self, app: &App) {
         let traffic = &app.traffic;
-        self.count("requests_passed_on", "Requests handed to the leader", traffic.passed_on.get());
-        self.count("requests_taken", "Requests that other nodes handed to this one", traffic.taken.get());
-        self.count("link_failures", "Requests for which the leader could not be had", traffic.link_failures.get());
-        self.count("read_points", "Requests that waited for the newest state", traffic.read_points.get());
-        self.count("read_points_missed", "Those that waited in vain", traffic.read_points_missed.get());
-        self.count("node_connections_refused", "Connections closed at the node port", app.cluster.closed());
+        self.count("requests_passed_on", "Requests forwarded to the leader", traffic.passed_on.get());
+        self.count("requests_taken", "Requests forwarded to this node by other nodes", traffic.taken.get());
+        self.count("link_failures", "Requests that could not reach the leader", traffic.link_failures.get());
+        self.count("read_points", "Requests that waited for the latest state", traffic.read_points.get());
+        self.count("read_points_missed", "Requests that failed to get the latest state", traffic.read_points_missed.get());
+        self.count("node_connections_refused", "Connections rejected at the cluster port", app.cluster.closed());
     }
 
     fn limits(&mut self, app: &App) {
-        self.level("connections", "Connections of clients", app.gate.connections());
+        self.level("connections", "Open client connections", app.gate.connections());
         let refused = &app.gate.refused;
-        self.count("connections_refused", "Connections closed: too many at once", refused.connections.get());
-        self.count("requests_over_rate", "Requests of sources over their rate", refused.rate.get());
-        self.count("bodies_refused", "Requests for whose body there was no room", refused.bodies.get());
+        self.count("connections_refused", "Connections rejected by the connection limit", refused.connections.get());
+        self.count("requests_over_rate", "Requests rejected by the per-source rate limit", refused.rate.get());
+        self.count("bodies_refused", "Requests rejected for lack of memory for their body", refused.bodies.get());
     }
 
     fn grants(&mut self, app: &App) {
@@ -212,7 +213,7 @@ impl Page {
         for (event, count) in app.state::<GrantState>().counts.all() {
             events.get_or_create(&vec![("event", event.to_owned())]).inc_by(count);
         }
-        self.0.register("grant_events", "Grants that were made and presented, by what came of it", events);
+        self.0.register("grant_events", "Grants issued and presented, by outcome", events);
     }
 
     fn proofs(&mut self, app: &App) {
@@ -223,20 +224,20 @@ impl Page {
         replays.get_or_create(&vec![("kind", "dpop".to_owned())]).inc_by(app.state::<Proofs>().replayed.get());
         self.0.register(
             "dpop_failures",
-            "DPoP proofs that were refused, by the check that they did not pass",
+            "Rejected DPoP proofs, by failed check",
             failures,
         );
-        self.0.register("replay_detected", "One-time things that came a second time", replays);
-        self.level("replay_store_entries", "DPoP proofs that are remembered", app.state::<Proofs>().remembered());
+        self.0.register("replay_detected", "Replays of single-use values", replays);
+        self.level("replay_store_entries", "DPoP proofs in the replay cache", app.state::<Proofs>().remembered());
     }
 
     fn decisions(&mut self, worker: &Worker) {
         let decisions = &worker.app.decisions;
         let version = worker.tables().map_or(0, |tables| tables.rules.version);
-        self.level("policy_version", "The version of the rules in force", version);
-        self.count("rule_denies", "Requests that a rule forbade", decisions.forbidden.get());
-        self.count("rule_errors", "Those for which a rule could not be evaluated", decisions.failed.get());
-        let help = "Guards that would have refused a request in strict mode";
+        self.level("policy_version", "Version of the active rules", version);
+        self.count("rule_denies", "Requests denied by a rule", decisions.forbidden.get());
+        self.count("rule_errors", "Requests denied because a rule could not be evaluated", decisions.failed.get());
+        let help = "Guard checks that would have denied a request in strict mode";
         self.count("guard_would_deny", help, decisions.would_deny.get());
         let help = "Requests for a mount that the tenant may not use";
         self.count("tenant_mount_violation", help, decisions.other_mounts.get());
@@ -251,7 +252,7 @@ impl Page {
                 ends.get_or_create(&vec![("of", of.to_owned())]).set(until_s);
             }
         }
-        self.0.register_with_unit("certificate_end", "When a certificate of this node ends", Unit::Seconds, ends);
+        self.0.register_with_unit("certificate_end", "Expiry time of this node's certificates", Unit::Seconds, ends);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Mounts: `sys/mounts`, `sys/auth`, `sys/remount`, and what clients ask before they use one (`sys/internal/ui/mounts`).
+//! Mount management: `sys/mounts`, `sys/auth`, `sys/remount` and the preflight check at `sys/internal/ui/mounts`.
 
 pub mod closing;
 
@@ -36,16 +36,16 @@ use serde_json::{Map, Value};
 
 use crate::sys::mounts::closing::Closing;
 
-/// Longest path of a mount, in bytes.
+/// Maximum length of a mount path, in bytes.
 const PATH_BYTES_MAX: usize = 512;
-/// Configuration members that are kept and shown as they are.
+/// List settings that are stored and returned unchanged.
 const LISTS: [&str; 4] = [
     "audit_non_hmac_request_keys",
     "audit_non_hmac_response_keys",
     "passthrough_request_headers",
     "allowed_response_headers",
 ];
-/// What the path of a mount declares.
+/// Parameters of the mount endpoints.
 const FIELDS: [Field; 11] = [
     Field::captured("path"),
     Field::text("type"),
@@ -59,10 +59,10 @@ const FIELDS: [Field; 11] = [
     Field::text("plugin_version"),
     Field::map("store"),
 ];
-/// Where the system's own paths stand, and will: no other mount may.
+/// Prefixes reserved for current and future system paths.
 const PROTECTED: [&str; 5] = ["audit/", "auth/", "sys/", "cubbyhole/", "identity/"];
-/// Native nouns that no mount may have, since their routes would hide it (or it them). `secrets` is the exception: a KV v2
-/// mount may have it, whose own paths the native routes give way to.
+/// Top-level paths of the native API. A mount there would conflict with its routes. The exception is a KV v2 mount at
+/// `secrets`, whose paths take precedence over the native routes.
 const NATIVE_NOUNS: [&str; 11] = [
     "grants",
     "execute",
@@ -77,7 +77,7 @@ const NATIVE_NOUNS: [&str; 11] = [
     "secrets",
 ];
 
-/// The family.
+/// Mount endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.mounts", at: "mounts", act: Act::Now(|context, _| table(context, false)), ..READ },
     Endpoint {
@@ -175,7 +175,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
 
 const READ: Endpoint = Endpoint { told: Told::system("mount"), ..Endpoint::READ };
 const WRITE: Endpoint = Endpoint { told: Told::config("mount"), ..Endpoint::WRITE };
-/// What clients ask first, with any token: none of its uses is for that.
+/// Template for preflight endpoints, which accept any token and do not consume a token use.
 const PREFLIGHT: Endpoint = Endpoint { guard: Guard::Own, spares_use: Some(|_, _, _| true), ..READ };
 
 async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<Answer, Refusal> {
@@ -190,12 +190,12 @@ async fn change(context: &Context<'_>, auth: bool, path: &str) -> Result<Answer,
     }
 }
 
-/// A mount's place in the tree, with a trailing slash. `sys/mounts/auth/x` names the same place as `sys/auth/x`.
+/// Returns the full mount path, with a trailing slash. `sys/mounts/auth/x` and `sys/auth/x` name the same mount.
 fn place(auth: bool, path: &str) -> String {
     format!("{}{}/", if auth { "auth/" } else { "" }, path.trim_matches('/'))
 }
 
-/// What stands at a place or, of engines, above it.
+/// Reads the mount at `path`. For secrets engines, `path` may also be inside the mount.
 fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<Answer, Refusal> {
     if path.trim_matches('/').is_empty() {
         return Err(Refusal::UnsupportedPath);
@@ -211,7 +211,7 @@ fn read(context: &Context<'_>, auth: bool, path: &str) -> Result<Answer, Refusal
     Ok(context.with_parameter_warnings(Answer::injected(&mount.info()), &FIELDS))
 }
 
-/// All mounts of one sort, by the path that the API shows.
+/// Lists all auth methods or all secrets engines, keyed by display path.
 fn table(context: &Context<'_>, auth: bool) -> Result<Answer, Refusal> {
     let tables = context.worker.tables()?;
     let mounts = tables.mounts.iter().filter(|mount| mount.is_auth() == auth);
@@ -219,12 +219,12 @@ fn table(context: &Context<'_>, auth: bool) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::injected(&Value::Object(shown)), &[]))
 }
 
-/// The path that the API shows: an auth method's without `auth/`.
+/// Returns the path shown by the API, which omits `auth/` for auth methods.
 fn shown(mount: &Mount) -> String {
     mount.path.strip_prefix("auth/").unwrap_or(&mount.path).to_owned()
 }
 
-/// Where no mount may stand, and what no mount may be.
+/// Rejects protected or malformed mount paths, and types that cannot be mounted.
 fn check_place(auth: bool, place: &str, kind: &str) -> Result<(), Refusal> {
     if !auth {
         if PROTECTED.iter().any(|protected| place.starts_with(protected)) {
@@ -240,7 +240,7 @@ fn check_place(auth: bool, place: &str, kind: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Names that are kept for our own API. Below `secrets/`, where it answers, only KV version 2 at that very place is reached.
+/// Rejects paths reserved for the native API. Under `secrets/`, only a KV v2 mount at exactly that path is reachable.
 fn check_reachable(place: &str, kind: &str) -> Result<(), Refusal> {
     let place = place.trim_end_matches('/');
     let is_kept = match place.split_once('/') {
@@ -262,7 +262,7 @@ async fn disable(context: &Context<'_>, auth: bool, place: &str) -> Result<Answe
     if ["sys/", "cubbyhole/", "identity/", "auth/token/"].contains(&place) {
         return Err(Refusal::malformed(format!("cannot unmount \"{place}\"")));
     }
-    // Closed first, so that nothing is written below it while it is emptied; then emptied in bounded commands.
+    // Close the mount first to block writes, then delete its data in bounded commands.
     let mut found = None;
     let close = |draft: &mut Draft<'_>| {
         found = current_at(draft, place)?;

@@ -1,4 +1,5 @@
-//! `sys/internal/specs/openapi`: the paths and verbs of the mounts that the caller can see, from the table of endpoints.
+//! `sys/internal/specs/openapi`: an OpenAPI document for the mounts visible to the caller, generated from the endpoint
+//! table.
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -9,7 +10,7 @@ use keyward_policy::{Operation, needs_sudo};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-/// The family.
+/// The OpenAPI endpoint.
 pub const ENDPOINTS: &[Endpoint] = &[Endpoint {
     name: "sys.openapi",
     at: "internal/specs/openapi",
@@ -73,7 +74,7 @@ fn describe(paths: &mut Value, mount: &Mount, endpoint: &Endpoint, verb: Operati
         operation["requestBody"] = json!({ "content": { media: { "schema": { "type": "object" } } } });
     }
     let item = &mut paths[format!("/{path}")];
-    // Of several endpoints for a path and a verb, the first one answers.
+    // If several endpoints match a path and verb, the first one handles the request.
     if item.get(method).is_some() {
         return;
     }

@@ -22,7 +22,7 @@ use keyward_core::tables::policies;
 use keyward_core::tables::policies::Stored;
 use keyward_core::error::Refusal;
 
-/// What `sys/policy` takes; `sys/policies/acl` does not know the last.
+/// Parameters of `sys/policy`. `sys/policies/acl` takes all but the last.
 const FIELDS: [Field; 9] = [
     Field::bool("allow_slashes_in_identity_templates"),
     Field::bool("allow_wildcards_in_identity_templates"),
@@ -37,7 +37,7 @@ const FIELDS: [Field; 9] = [
 
 const DETAILED: [Field; 2] = [Field::bool("list"), Field::captured("name")];
 
-/// The two faces of the same policies.
+/// The two APIs for ACL policies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Face {
     /// `sys/policies/acl`.
@@ -56,7 +56,7 @@ impl Face {
     }
 }
 
-/// The family.
+/// Policy endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         name: "sys.policies.acl.read",
@@ -127,7 +127,7 @@ async fn change(context: &Context<'_>, face: Face, given: &str) -> Result<Answer
     }
 }
 
-/// The name of the policy that the path means, which the caller may use.
+/// Returns the normalised policy name, after checking that the caller may access it.
 fn named(context: &Context<'_>, face: Face, given: &str) -> Result<String, Refusal> {
     let given = given.strip_suffix('/').unwrap_or(given);
     let name = given.to_lowercase().trim().to_owned();
@@ -140,8 +140,8 @@ fn named(context: &Context<'_>, face: Face, given: &str) -> Result<String, Refus
     Ok(name)
 }
 
-/// A policy's name is its lower case without the blanks around it: whoever writes it otherwise needs the right to that path,
-/// too.
+/// Policy names are lowercased and trimmed. A caller who uses another spelling also needs access to the normalised
+/// path.
 fn may_by_its_name(context: &Context<'_>, given: &str, name: &str) -> Result<(), Refusal> {
     let path = context.request.path.trim_end_matches('/');
     let path = format!("{}{name}", path.strip_suffix(given).unwrap_or_default());
@@ -164,7 +164,7 @@ fn stored(context: &Context<'_>, name: &str) -> Result<Option<Stored>, Refusal> 
     Ok(stored.filter(|stored| !stored.is_expired(barrier.judged_at())))
 }
 
-/// Names that begin with `prefix`, as clients know their order.
+/// Returns the names that start with `prefix`, in the order that Vault clients expect.
 fn names(context: &Context<'_>, prefix: &str) -> Result<Vec<String>, Refusal> {
     let (tables, now) = (context.worker.tables()?, context.worker.app.barrier.judged_at());
     let standing = tables.policies.iter().filter(|(name, policy)| name.starts_with(prefix) && !policy.is_expired(now));
@@ -173,7 +173,7 @@ fn names(context: &Context<'_>, prefix: &str) -> Result<Vec<String>, Refusal> {
     Ok(names)
 }
 
-/// Of a folder first the names in it, then the folders in it from the last to the first.
+/// List order: within a folder, names come first, then subfolders in reverse order.
 fn listed_before(a: &str, b: &str) -> Ordering {
     match (a.split_once('/'), b.split_once('/')) {
         (Some((a, below_a)), Some((b, below_b))) if a == b => listed_before(below_a, below_b),
@@ -184,7 +184,7 @@ fn listed_before(a: &str, b: &str) -> Ordering {
     }
 }
 
-/// All names, with `root` as the last, or those below a folder.
+/// Lists the names under `prefix`, or all names followed by `root`.
 fn list(context: &Context<'_>, face: Face, prefix: &str, fields: &[Field]) -> Result<Answer, Refusal> {
     context.params.check(fields)?;
     let mut names = names(context, prefix)?;
@@ -200,7 +200,7 @@ fn list(context: &Context<'_>, face: Face, prefix: &str, fields: &[Field]) -> Re
     Ok(context.with_parameter_warnings(answer, fields))
 }
 
-/// The same with what a read shows of each; `root` is always among them.
+/// Lists policies with their details. Always includes `root`.
 fn detailed(context: &Context<'_>, prefix: &str) -> Result<Answer, Refusal> {
     let fields = if prefix.is_empty() { &DETAILED[..1] } else { &DETAILED };
     context.params.check(fields)?;
@@ -215,7 +215,7 @@ fn detailed(context: &Context<'_>, prefix: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&json!({ "key_info": info, "keys": names })), fields))
 }
 
-/// What a read shows: of a plain policy its name and text, unless `all` is wanted.
+/// Returns a policy's response data. A plain policy has only name and text, unless `all` is set.
 fn shown(context: &Context<'_>, name: &str, all: bool) -> Result<Option<Value>, Refusal> {
     let built_in = |text: &str| Some(Stored { version: 0, ..Stored::new(name, text.to_owned(), Timestamp::default()) });
     let stored = match name {
@@ -225,7 +225,7 @@ fn shown(context: &Context<'_>, name: &str, all: bool) -> Result<Option<Value>, 
     };
     Ok(stored.map(|stored| {
         let mut shown = json!({ "name": stored.name, "policy": stored.text });
-        // WHY: clients of before these members came compare the answer with just those two.
+        // Older clients compare the response against exactly these two fields.
         if stored.is_plain() && !all {
             return shown;
         }

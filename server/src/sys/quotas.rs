@@ -13,14 +13,14 @@ use keyward_core::tables::quotas::Quota;
 use keyward_core::tables::quotas::Settings;
 use keyward_core::error::Refusal;
 
-/// Most quotas, and most exempt paths.
+/// Maximum number of quotas, and of exempt paths.
 const QUOTAS_MAX: usize = 256;
-/// Longest name or path, in bytes.
+/// Maximum length of a name or path, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
-/// Longest interval and block, in seconds.
+/// Maximum `interval` and `block_interval`, in seconds.
 const INTERVAL_MAX_S: i64 = 31 * 86_400;
 
-/// The family.
+/// Quota endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.quotas.config.read", at: "quotas/config", act: Act::Now(read_config), ..READ },
     Endpoint {
@@ -59,7 +59,7 @@ fn read_config(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     })))
 }
 
-/// What is not given stays as it is.
+/// Updates the quota configuration. Omitted settings are unchanged.
 async fn write_config(context: &Context<'_>) -> Result<Answer, Refusal> {
     let audit = context.params.bool("enable_rate_limit_audit_logging")?;
     let headers = context.params.bool("enable_rate_limit_response_headers")?;
@@ -104,7 +104,7 @@ async fn write(context: &Context<'_>, name: &str) -> Result<Answer, Refusal> {
     let text = |field: &str| context.params.string(field).map(Option::unwrap_or_default);
     check_length(name)?;
     if !text("role")?.is_empty() || !["", "ip"].contains(&&*text("group_by")?) {
-        return Err(Refusal::malformed("quotas count by path and source address: leave `role` and `group_by` out"));
+        return Err(Refusal::malformed("quotas apply per path and source address: omit `role` and `group_by`"));
     }
     let rate = text("rate")?.parse::<f64>().ok().filter(|rate| rate.is_finite() && *rate > 0.0);
     let quota = Quota {
@@ -161,7 +161,7 @@ fn seconds(context: &Context<'_>, field: &str) -> Result<i64, Refusal> {
 
 fn check_length(text: &str) -> Result<(), Refusal> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(Refusal::malformed(format!("names and paths of quotas have at most {TEXT_BYTES_MAX} bytes")));
+        return Err(Refusal::malformed(format!("quota names and paths must be at most {TEXT_BYTES_MAX} bytes")));
     }
     Ok(())
 }

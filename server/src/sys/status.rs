@@ -1,4 +1,4 @@
-//! Status of the node: `sys/health`, `sys/seal-status`, `sys/leader`, `sys/ha-status`, and other reads of an operator.
+//! Node status: `sys/health`, `sys/seal-status`, `sys/leader`, `sys/ha-status` and other read-only operator endpoints.
 
 use keyward_cluster::ceremony::Unsealing;
 use keyward_cluster::heads;
@@ -18,10 +18,10 @@ use keyward_state::seal::{self, SealName, Seals};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-/// The time at which a node leads that does not: Go's zero time, as clients of Vault expect it.
+/// `active_time` of a node that is not the leader: Go's zero time, as Vault clients expect.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// The family.
+/// Status endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.health", at: "health", act: Act::Now(health), ..OWN },
     Endpoint {
@@ -84,10 +84,10 @@ pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.version-history.read", at: "version-history", verbs: &[], ..SYS_READ },
 ];
 
-/// What this node tells everybody of itself.
+/// Template for unauthenticated, node-local endpoints.
 const OWN: Endpoint = Endpoint { guard: Guard::Nothing, runs: Runs::ThisNode, ..SYS_READ };
 
-/// These paths take no parameters.
+/// Adds a warning for any parameter, since these endpoints take none.
 fn told(context: &Context<'_>, answer: Answer) -> Answer {
     context.with_parameter_warnings(answer, &[])
 }
@@ -118,7 +118,7 @@ fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
         (Some(_), false) if leads => active,
         (Some(_), false) => {
             let code = if standby_ok { active } else { standby_code };
-            // Whoever takes a node that does not lead for a good one sends it requests, which it cannot answer by itself.
+            // A standby reported as healthy receives requests, which it cannot serve without a leader.
             let leaderless = || worker.app.barrier.node().leadership().borrow().leader.is_none();
             if code < 400 && leaderless() { sealed_code } else { code }
         }
@@ -143,10 +143,10 @@ fn health(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(Answer::bare(status, &body))
 }
 
-/// `sys/seal-status`, which unseal answers, too.
+/// Returns the body of `sys/seal-status`, which is also the response of `sys/unseal`.
 ///
 /// # Errors
-/// The state database cannot be read.
+/// Fails if the state database cannot be read.
 pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     let installation = seal::installation(worker.reader())?;
     let seals = Seals::load(worker.reader())?;
@@ -156,7 +156,8 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     let shape = worker.app.state::<Unsealing>().seal().or(beside_key_file).or(main).and_then(|name| seals.get(name));
     let (progress, nonce) = worker.app.state::<Unsealing>().progress();
     let kind = main.map_or(worker.app.config.seal.kind.name(), SealName::as_str);
-    // Also before there are any, and where nobody asked for them: tools ask for recovery shares or for others by this.
+    // Also true for a key file seal without recovery shares, even before init: tools use it to choose between
+    // requesting recovery shares and unseal shares.
     let recovers = shape.is_some_and(|record| record.recovery) || kind == seal::KEY_FILE;
     let mut status = json!({
         "type": kind,
@@ -172,7 +173,7 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
         "migration": false,
         "recovery_seal": recovers,
         "storage_type": "raft",
-        // The format in use is in an encrypted row: a sealed node does not know it.
+        // The format in use is stored in an encrypted row, so it is unknown while sealed.
         "keyward_formats": { "known": build::FORMAT, "in_use": worker.tables().ok().map(|tables| tables.format) },
         "keyward_version": build::VERSION,
     });
@@ -206,11 +207,11 @@ pub fn seal_status(worker: &Worker) -> Result<Value, Refusal> {
     Ok(status)
 }
 
-/// Who leads, and where clients and nodes reach it; without one, empty addresses.
+/// Returns the leader's API and cluster addresses, which are empty if there is no leader.
 fn leader(worker: &Worker) -> Result<Value, Refusal> {
     let node = worker.app.barrier.node();
     let (status, leadership) = (node.status(), *node.leadership().borrow());
-    // Not the leader that was heard last: one that fell silent is none.
+    // Use the current leader, not the last known one, which may be unresponsive.
     let row = leadership.leader.map(|leader| rows::node(worker.reader(), leader)).transpose()?.flatten();
     let is_self = leadership.leads;
     let (address, node_address) = match row {
@@ -232,25 +233,25 @@ fn leader(worker: &Worker) -> Result<Value, Refusal> {
     }))
 }
 
-/// The node port as a URL, as clients of Vault are told it.
+/// Formats a cluster address as the URL that Vault clients expect.
 fn url_of(node_address: &str) -> String {
     format!("https://{node_address}")
 }
 
-/// Where other nodes would reach this one; empty where it listens on every address.
+/// Returns this node's cluster URL; empty if it listens on a wildcard address.
 fn own_node_url(worker: &Worker) -> String {
     worker.app.cluster.address().map(|address| url_of(&address)).unwrap_or_default()
 }
 
-/// What a verifier of the audit trail needs: the stream of this node, the public key that its checkpoints are signed with,
-/// and where on this machine its files are.
+/// Returns the inputs for verifying the audit log: this node's stream id, the public key for its checkpoints, and the
+/// local directory of its files.
 fn audit_key(worker: &Worker) -> Value {
     let journal = worker.app.journal();
     let folder = std::path::absolute(worker.app.config.data.join("audit")).unwrap_or_default();
     json!({ "stream": journal.stream(), "key": worker.app.audit_key(), "algorithm": "ed25519", "folder": folder })
 }
 
-/// Where the audit streams of all nodes stand, as each of them signed it.
+/// Returns the signed head of each node's audit stream.
 fn audit_heads(worker: &Worker) -> Result<Value, Refusal> {
     let names = rows::nodes(worker.reader())?;
     let shown = heads::all(worker.reader())?.into_iter().map(|(head, row)| {
@@ -287,7 +288,7 @@ fn host_info(worker: &Worker) -> Value {
     })
 }
 
-/// There was no other version yet.
+/// Returns the version history, which so far has only one version.
 fn version_history(context: &Context<'_>) -> Result<Answer, Refusal> {
     let installed = seal::installation(context.reader())?.map(|installation| installation.created.rfc3339());
     let facts = json!({ "commit_date": "", "previous_version": null, "timestamp_installed": installed });
@@ -295,7 +296,7 @@ fn version_history(context: &Context<'_>) -> Result<Answer, Refusal> {
     Ok(told(context, answer))
 }
 
-/// All members, as the leader knows them. A node that was never one of several shows itself.
+/// Lists all members as seen by the leader. A node that never had peers lists only itself.
 fn ha_status(worker: &Worker) -> Result<Value, Refusal> {
     let node = worker.app.barrier.node();
     let (status, members, now) = (node.status(), node.members(), worker.app.barrier.now());
@@ -305,7 +306,7 @@ fn ha_status(worker: &Worker) -> Result<Value, Refusal> {
         let heard = heard_ms.filter(|_| number != status.node_id).map(|ms| {
             Timestamp(now.0.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(1_000_000))).rfc3339()
         });
-        // The version of the API is told by the build.
+        // A member's API version is known only if it runs the same build.
         let is_this_build = row.version.as_deref() == Some(build::VERSION);
         nodes.push(json!({
             "hostname": row.name,
@@ -336,7 +337,7 @@ mod tests {
     use crate::testing::{ask, on_a_node};
 
     #[test]
-    fn what_is_told_of_the_machine_stands_in_data_only() {
+    fn host_info_and_version_history_appear_only_under_data() {
         on_a_node(async |worker, _| {
             for (method, path, member) in [("GET", "sys/host-info", "host"), ("LIST", "sys/version-history", "keys")] {
                 let (status, told) = ask(worker, "root", method, path, "").await;

@@ -14,18 +14,18 @@ use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::error::Refusal;
 
-/// Where random bytes may be asked to come from: here they all come from the operating system.
+/// Accepted entropy sources. All of them use the operating system's generator.
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];
-/// Random bytes in one answer, unless the request says how many.
+/// Default number of random bytes.
 const RANDOM_BYTES: i64 = 32;
-/// Most random bytes in one answer.
+/// Maximum number of random bytes per request.
 const RANDOM_BYTES_MAX: i64 = 131_072;
 const RANDOM: [Field; 4] =
     [Field::captured("source"), Field::captured("urlbytes"), Field::int("bytes"), Field::text("format")];
 const HASH: [Field; 4] =
     [Field::captured("urlalgorithm"), Field::text("algorithm"), Field::text("format"), Field::text("input")];
 
-/// The family.
+/// Tool endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.tools.random", at: "tools/random", act: Act::Now(random), ..SYS_QUERY },
     Endpoint { name: "sys.tools.random.below", at: "tools/random/**", act: Act::Now(random), ..SYS_QUERY },
@@ -41,7 +41,7 @@ fn random(context: &Context<'_>, below: &str) -> Result<Answer, Refusal> {
         None => ("platform", below),
     };
     let bytes = match count {
-        // No digit begins with a hyphen: nothing of the path is a count.
+        // An empty segment, or one that starts with a hyphen, is not a count.
         "" => context.params.int("bytes")?.unwrap_or(RANDOM_BYTES),
         text if text.starts_with('-') => context.params.int("bytes")?.unwrap_or(RANDOM_BYTES),
         text => text.parse().map_err(|_| {
@@ -84,7 +84,7 @@ fn hash(context: &Context<'_>, below: &str) -> Result<Answer, Refusal> {
     let input = STANDARD.decode(input.as_bytes()).map_err(|error| {
         let at = match error {
             base64::DecodeError::InvalidByte(at, _) | base64::DecodeError::InvalidLastSymbol(at, _) => at,
-            // Where the group of four begins that is not whole.
+            // Offset of the incomplete four-character group.
             base64::DecodeError::InvalidLength(at) => at / 4 * 4,
             base64::DecodeError::InvalidPadding => input.len() / 4 * 4,
         };
@@ -105,7 +105,7 @@ fn hash(context: &Context<'_>, below: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::data(&json!({ "sum": format.encode(&sum) })), &HASH))
 }
 
-/// How bytes are written in an answer.
+/// Output encoding.
 #[derive(Clone, Copy)]
 enum Format {
     Hex,
@@ -113,7 +113,7 @@ enum Format {
 }
 
 impl Format {
-    /// The parameter `format`, else `default`; `show` writes one that is none.
+    /// Reads the `format` parameter, or uses `default`. `show` formats an invalid value for the error message.
     fn read(context: &Context<'_>, default: &str, show: impl Fn(&str) -> String) -> Result<Self, Refusal> {
         match context.params.string("format")?.as_deref().unwrap_or(default) {
             "hex" => Ok(Self::Hex),

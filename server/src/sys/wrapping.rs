@@ -1,4 +1,4 @@
-//! `sys/wrapping/…`: wraps what is sent, and takes out what was wrapped.
+//! `sys/wrapping/…`: response wrapping (wrap, lookup, unwrap and rewrap).
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use serde_json::json;
 
 const FIELDS: [Field; 1] = [Field::text("token")];
 
-/// The family.
+/// Response wrapping endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[
     Endpoint { name: "sys.wrapping.wrap", at: "wrapping/wrap", act: Act::Now(wrap), ..SYS_QUERY },
     Endpoint {
@@ -39,7 +39,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         at: "wrapping/unwrap",
         told: Told::new(EventKind::WrapConsumed, "", "wrapping"),
         before_token: Some(check),
-        // A wrapping token that takes out its own content goes with it, in the same command.
+        // A wrapping token that unwraps itself is revoked by the same command, so no use is consumed first.
         spares_use: Some(|request, params, token| {
             let unwraps = request.operation == Operation::Update && is_own(request, params);
             unwraps && token.kind == TokenKind::Wrapping
@@ -57,7 +57,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     },
 ];
 
-/// Gives the body back, for the PEP to wrap.
+/// Echoes the body, which the request pipeline then wraps.
 fn wrap(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     if context.request.wrap_ttl.is_none_or(|ttl| ttl == Duration::ZERO) {
         return Err(Refusal::malformed("endpoint requires response wrapping to be used"));
@@ -65,7 +65,7 @@ fn wrap(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(Answer::json(context.body_text().unwrap_or_else(|| "{}".to_owned()).into_bytes()))
 }
 
-/// Whether the token that is meant is the caller's own.
+/// Returns whether the request targets the caller's own token.
 pub fn is_own(request: &Request, params: &Params<'_>) -> bool {
     match params.string("token") {
         Ok(Some(token)) => Some(token.as_ref()) == request.token(),
@@ -73,10 +73,11 @@ pub fn is_own(request: &Request, params: &Params<'_>) -> bool {
     }
 }
 
-/// Whether the token that is meant, in the parameters or the caller's, wraps something: looked at before the caller's token.
+/// Checks that the target token (the `token` parameter, or else the caller's) is a wrapping token. Runs before the
+/// caller is authenticated.
 ///
 /// # Errors
-/// It does not, or is none.
+/// Fails if the token is missing, invalid or not a wrapping token.
 pub fn check(worker: &Worker, request: &Request, params: &Params<'_>) -> Result<(), Refusal> {
     let faulty = |why: &str| Refusal::Forbidden(format!("error validating wrapping token: {why}").into());
     let given = match params.get("token") {
@@ -97,12 +98,13 @@ pub fn check(worker: &Worker, request: &Request, params: &Params<'_>) -> Result<
     if wraps(text.expose())? {
         return Ok(());
     }
-    // One with an id may have done it before, and shall hear that; but a wrapping token that calls keeps its one use.
+    // A request with an idempotency key may be a retry and must get its earlier result. But if the caller is itself a
+    // wrapping token, fail here to preserve its single use.
     let repeats = request.callers_id.is_some() && !request.token().map(wraps).transpose()?.unwrap_or(false);
     if repeats { Ok(()) } else { Err(not_valid()) }
 }
 
-/// The wrapping token that is meant: of the body, else the one that was presented.
+/// Returns the target wrapping token: the one in the body, or else the caller's.
 fn meant(context: &Context<'_>) -> Result<Secret<String>, Refusal> {
     let given = context.params.string("token")?.filter(|token| !token.is_empty());
     let text = match given {
@@ -117,7 +119,7 @@ fn meant(context: &Context<'_>) -> Result<Secret<String>, Refusal> {
 }
 
 fn content(context: &Context<'_>, key: &[u8; 32]) -> Result<Wrapped, Refusal> {
-    // A wrapping token that calls for itself is on its last use, when nobody else finds it any more.
+    // A wrapping token that targets itself is on its last use, so a lookup would no longer find it.
     let own = context.permit.session().filter(|own| own.key == *key).cloned();
     let session = match own {
         Some(own) => own,
@@ -142,8 +144,8 @@ fn lookup(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(answer, &FIELDS))
 }
 
-/// Takes the content out and ends the token, in one command: exactly one caller gets it. Where the request wants that wrapped,
-/// it goes into another wrapping.
+/// Returns the content and revokes the token in one command, so that exactly one caller receives it. If the request
+/// asks for wrapping, the content is wrapped again.
 async fn unwrap(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.note(|facts| facts.set(EventKind::WrapConsumed, "", "wrapping"));
     let keys = context.keys()?;
@@ -165,7 +167,7 @@ async fn consume(context: &Context<'_>, key: [u8; 32]) -> Result<Wrapped, Refusa
         .await
 }
 
-/// The kept answer as it was, down to its request id.
+/// Returns the stored response verbatim, including its request id.
 fn raw(wrapped: Wrapped) -> Result<Answer, Refusal> {
     Ok(Answer::new(wrapped.status, Form::Bare(wrapped.body.into_bytes())))
 }

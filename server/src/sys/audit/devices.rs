@@ -1,4 +1,4 @@
-//! `sys/audit`: the audit as Vault's clients see devices. Only the configuration file changes them.
+//! `sys/audit`: presents the audit log as Vault audit devices. They can only be changed in the configuration file.
 
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use keyward_core::error::Refusal;
 const CONFIGURED: &str =
     "audit device via API; the audit is always on, and `[audit]` in the configuration file sets it up";
 
-/// The devices of this node.
+/// Lists this node's audit devices.
 pub(super) fn list(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {
     Ok(context.with_parameter_warnings(Answer::injected(&devices(context)), &[]))
 }

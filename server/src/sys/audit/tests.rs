@@ -14,14 +14,14 @@ async fn data(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
     told["data"].clone()
 }
 
-/// The last record that names a resource.
+/// Returns the most recent resource reference in the audit log.
 fn last_reference(worker: &Worker) -> String {
     let records = records(worker);
     records.iter().rev().find_map(|record| record["resource_ref"].as_str()).unwrap().to_owned()
 }
 
 #[test]
-fn a_secret_and_its_reference_find_each_other() {
+fn resolves_secret_to_reference_and_back() {
     on_a_node(async |worker, _| {
         let kv1 = json!({"type": "kv"}).to_string();
         assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", &kv1).await.0, 204);
@@ -31,12 +31,12 @@ fn a_secret_and_its_reference_find_each_other() {
             let reference = last_reference(worker);
             let found = data(worker, "audit/resolve", &json!({"uri": name})).await;
             assert_eq!(found["refs"], json!([reference]));
-            assert_eq!(last_reference(worker), reference, "the look-up is recorded");
+            assert_eq!(last_reference(worker), reference, "the lookup is recorded");
             let found = data(worker, "audit/resolve", &json!({"ref": reference})).await;
             assert_eq!(found["uris"], json!({&reference: format!("keyward+kv2://{name}")}));
             assert_eq!(data(worker, "sys/audit-hash/file", &json!({"input": name})).await["hash"], json!(reference));
         }
-        // A listing names the folder.
+        // A list request references the folder.
         assert_eq!(ask(worker, "root", "LIST", "secret/metadata/app", "").await.0, 200);
         let folder = last_reference(worker);
         let found = data(worker, "audit/resolve", &json!({"refs": [folder, "rr1.1.unknown"]})).await;
@@ -47,9 +47,9 @@ fn a_secret_and_its_reference_find_each_other() {
 }
 
 #[test]
-fn records_of_earlier_releases_are_found_by_name() {
+fn finds_records_of_earlier_releases_by_name() {
     on_a_node(async |worker, _| {
-        // They have the path as it is stored in their references.
+        // Earlier releases computed references from the path as stored, without percent-encoding.
         let keys = worker.app.barrier.keyring().unwrap();
         let before = keys.references.resource_ref("keyward+kv2://secret/my app/d\u{e9}");
         let facts = Facts { resource_ref: Some(before.clone()), ..Facts::of_server(&worker.app.barrier) };
@@ -81,7 +81,7 @@ fn records_of_earlier_releases_are_found_by_name() {
 }
 
 #[test]
-fn a_token_is_found_by_what_records_call_it() {
+fn resolves_token_by_accessor_hash() {
     on_a_node(async |worker, _| {
         let made = json!({"display_name": "app", "policies": ["default"]}).to_string();
         let made = ask(worker, "root", "POST", "auth/token/create", &made).await.1["auth"].clone();
@@ -96,7 +96,7 @@ fn a_token_is_found_by_what_records_call_it() {
                 ask(worker, "root", "PUT", "sys/audit-hash/file", &json!({"input": input}).to_string()).await;
             assert_eq!((status, &told["hash"], &told["data"]["hash"]), (200, &json!(called), &json!(called)));
         }
-        // Who may not ask learns nothing.
+        // Unauthorised callers are denied.
         for path in ["audit/resolve", "sys/audit-hash/file"] {
             assert_eq!(ask(worker, token, "POST", path, r#"{"uri": "secret/a", "input": "a/b"}"#).await.0, 403);
         }
@@ -104,11 +104,11 @@ fn a_token_is_found_by_what_records_call_it() {
 }
 
 #[test]
-fn what_cannot_be_answered_is_refused() {
+fn rejects_invalid_requests() {
     on_a_node(async |worker, _| {
         let many: Vec<String> = (0..257).map(|n| format!("rr1.1.{n}")).collect();
         for (method, path, body, status, why) in [
-            ("POST", "audit/resolve", json!({}), 400, "say what to resolve"),
+            ("POST", "audit/resolve", json!({}), 400, "nothing to resolve"),
             ("POST", "audit/resolve", json!({"refs": many}), 400, "at most 256"),
             ("GET", "audit/resolve", json!({}), 405, ""),
             ("POST", "sys/audit-hash/none", json!({"input": "x"}), 400, "unknown audit backend \"none/\""),

@@ -1,4 +1,5 @@
-//! `sys/import/<source>/items`: each item is compared, and put or removed in one command with its entry in the ledger.
+//! `sys/import/<source>/items`: compares each item with local state, then writes or removes it in the same command as
+//! its ledger entry.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,31 +24,32 @@ use serde_json::value::RawValue;
 
 use crate::sys::mounts::import::planned;
 
-/// Items of one command. WHY so few: all other writes wait while it is decided.
+/// Items per command. Small, because all other writes wait while a command is built.
 const ITEMS_PER_COMMAND: usize = 4;
-/// While others are served, an import rests as long as a command took, and at most this long.
+/// Maximum pause between commands. While other requests are being served, an import pauses for as long as its last
+/// command took.
 const REST_MAX: Duration = Duration::from_millis(6);
-/// Longest name of an item, in bytes.
+/// Maximum length of an item name, in bytes.
 const NAME_BYTES_MAX: usize = 8192;
-/// Drops a command. No caller gets it.
+/// Sentinel error that discards a command. Never returned to a caller.
 const DROPPED: Refusal = Refusal::AbsentSilent;
 
 type Item = keyward_api::import::Item<Box<RawValue>>;
 
-/// One request.
+/// State of one batch request.
 struct Run<'a> {
     context: &'a Context<'a>,
     keys: Arc<Keys>,
     tables: Arc<Tables>,
     ledger: Ledger,
-    /// Of all items, unless they stand at fixed places.
+    /// The mount of all items; `None` if they belong to fixed mounts.
     mount: Option<Arc<Mount>>,
     dry_run: bool,
-    /// What the records of single things begin as.
+    /// Template for the per-item audit records.
     facts: Facts,
 }
 
-/// An item that was read.
+/// A parsed item.
 struct Step<'a> {
     item: &'a Item,
     importer: &'static Importer,
@@ -60,14 +62,14 @@ struct Step<'a> {
 pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<Answer, Refusal> {
     let (source, batch): (Id, Batch<Box<RawValue>>) = (id_of(source)?, super::body(context)?);
     if batch.items.len() > ITEMS_MAX {
-        return Err(Refusal::malformed(format!("a request has at most {ITEMS_MAX} items")));
+        return Err(Refusal::malformed(format!("a request may contain at most {ITEMS_MAX} items")));
     }
     let mount = match &batch.mount {
         None => None,
         Some(uuid) => match (super::mount(context, source, uuid)?, batch.planned.as_ref().filter(|_| batch.dry_run)) {
             (Some(mount), _) => Some(mount),
             (None, Some(mount)) => Some(Arc::new(planned(context.worker, mount)?)),
-            (None, None) => return Err(Refusal::AbsentBecause("the mount of these items is not here".into())),
+            (None, None) => return Err(Refusal::AbsentBecause("the mount of these items does not exist".into())),
         },
     };
     let ledger = Ledger { source, mount: mount.as_ref().map_or(Id::ZERO, |mount| mount.id) };
@@ -80,7 +82,7 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<Answer, R
         tokio::task::yield_now().await;
         let began = Instant::now();
         done.append(&mut run.some(items).await?);
-        // More records than this command can have made are those of other requests.
+        // Audit records beyond those this command can have written mean that other requests are being served.
         let own = if run.dry_run { 0 } else { items.len() as u64 + 1 };
         if std::mem::replace(&mut seen, records()) + own < seen {
             tokio::time::sleep(began.elapsed().min(REST_MAX)).await;
@@ -90,7 +92,8 @@ pub(super) async fn run(context: &Context<'_>, source: &str) -> Result<Answer, R
 }
 
 impl Run<'_> {
-    /// An item that is refused half-way has left changes in the draft: the command is dropped, and decided again without it.
+    /// Imports `items`. An item rejected partway leaves changes in the draft, so the command is discarded and rebuilt
+    /// without it.
     async fn some(&self, items: &[Item]) -> Result<Vec<Done>, Refusal> {
         let mut steps: Vec<Result<Step<'_>, Done>> = Vec::with_capacity(items.len());
         for item in items {
@@ -134,7 +137,8 @@ impl Run<'_> {
         }
     }
 
-    /// A thing whose change is refused stays as it came earlier, which may allow more than the source does by now.
+    /// Flags a rejected item as outdated if an earlier import of it remains, since that may allow more than the source
+    /// now does.
     fn with_earlier(&self, draft: &mut Draft<'_>, item: &Item, mut done: Done) -> Result<Done, Refusal> {
         if item.content.is_some() && item.name.len() <= NAME_BYTES_MAX {
             done.outdated = ledger::get(draft, &self.ledger.key(&self.keys, &item.name))?.is_some();
@@ -154,9 +158,9 @@ impl Run<'_> {
         };
         let importers = Engine::of(mount).map_or(&[][..], |engine| engine.imports);
         let found = importers.iter().find_map(|importer| Some((importer, path.strip_prefix(importer.below)?)));
-        let (importer, name) = found.ok_or(Refusal::malformed("its mount here has no place for it"))?;
+        let (importer, name) = found.ok_or(Refusal::malformed("its mount does not support this kind of item"))?;
         let by_root = self.context.session()?.token.is_root();
-        #[expect(clippy::disallowed_methods, reason = "the caller has the right to `sys/import`")]
+        #[expect(clippy::disallowed_methods, reason = "the caller has access to `sys/import`")]
         let operator = OperatorAuthorization::assume(mount.id);
         let at = At { worker: self.context.worker, source: self.ledger.source, mount, operator, path, name, by_root };
         let prepared = item.content.as_ref().map(|content| {
@@ -179,7 +183,8 @@ impl Run<'_> {
         let (change, changed) = match (outcome, prepared) {
             (Outcome::New | Outcome::Updated, Some(prepared)) => (Change::Put, (prepared.put)(draft)),
             (Outcome::Removed, _) => (Change::Removed, (importer.remove)(draft, at)),
-            // What was here before the first snapshot is not the source's to change later, even if it says the same.
+            // An object that existed before the first import never becomes owned by the source, even if the two are
+            // identical.
             (Outcome::Same, _) if before.is_some() && (theirs.is_some() || !importer.keeps_removals) => {
                 let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
                 return if entry == before { Ok(done) } else { ledger::put(draft, &step.key, entry).map(|()| done) };
@@ -191,7 +196,7 @@ impl Run<'_> {
             changed => changed?,
         }
         let theirs = theirs.map(|theirs| if item.more { [0; 32] } else { theirs });
-        // What was merged still has what was changed here, and must not count as untouched.
+        // A merged item still contains local changes, so it must not count as unmodified.
         let merged = before.filter(|before| merges && !item.overwrite && Some(before.ours) != ours);
         let ours = look(draft)?.map(|now| merged.map_or(now, |before| before.ours));
         let entry = theirs.zip(ours).map(|(theirs, ours)| Entry { theirs, ours });
@@ -213,7 +218,7 @@ impl Step<'_> {
     }
 }
 
-/// What is said of an item that has a fault of its own. Any other refusal ends the request.
+/// Converts an item-specific error into that item's result. Any other error fails the request.
 fn refused(refusal: Refusal) -> Result<Done, Refusal> {
     match refusal {
         Refusal::Malformed(why) | Refusal::MalformedList(why) | Refusal::Unnamed(why) | Refusal::AbsentBecause(why) => {

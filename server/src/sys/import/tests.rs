@@ -16,7 +16,7 @@ async fn done(worker: &Rc<Worker>, method: &str, path: &str, body: &Value) -> Va
     answer
 }
 
-/// The outcomes of items, with blanks between.
+/// Imports `items` and returns their outcomes, separated by spaces.
 async fn send(worker: &Rc<Worker>, mount: Option<&str>, items: Value) -> String {
     let batch = json!({ "mount": mount, "dry_run": false, "items": items });
     let answer = done(worker, "POST", &format!("{SOURCE}/items"), &batch).await;
@@ -62,7 +62,7 @@ fn token(name: &str, parent: Option<&str>, renewed: i64, expires: i64) -> Value 
 }
 
 #[test]
-fn the_long_form_of_a_token_needs_the_signature_of_its_source() {
+fn long_form_token_requires_source_signature() {
     on_a_node(async |worker, _| {
         let source = json!({ "source": { "index": 1, "mounts": {}, "policies": {} }, "token_key": "key" });
         done(worker, "POST", SOURCE, &source).await;
@@ -84,7 +84,7 @@ fn the_long_form_of_a_token_needs_the_signature_of_its_source() {
 }
 
 #[test]
-fn a_token_that_ran_out_comes_again_and_one_that_was_revoked_does_not() {
+fn reimports_expired_token_but_not_revoked_token() {
     on_a_node(async |worker, clock| {
         let all = |now: i64| {
             let of = |name, parent| token(name, parent, now, now + if parent.is_some() { 3600 } else { 60 } * SECOND);
@@ -107,7 +107,7 @@ fn a_token_that_ran_out_comes_again_and_one_that_was_revoked_does_not() {
 }
 
 #[test]
-fn it_takes_sudo_and_only_root_brings_root() {
+fn requires_sudo_and_only_root_imports_root_tokens() {
     on_a_node(async |worker, _| {
         let mut root = token("r", None, 0, i64::MAX);
         root["content"]["policies"] = json!(["root"]);
@@ -124,7 +124,7 @@ fn it_takes_sudo_and_only_root_brings_root() {
 }
 
 #[test]
-fn an_item_that_fails_half_way_leaves_nothing_and_keeps_nobody() {
+fn failed_item_is_rolled_back_and_does_not_block_others() {
     on_a_node(async |worker, _| {
         assert_eq!(send(worker, None, json!([mount("m", "old/", "kv2")])).await, "new");
         let items = json!([
@@ -141,7 +141,7 @@ fn an_item_that_fails_half_way_leaves_nothing_and_keeps_nobody() {
 }
 
 #[test]
-fn a_secret_in_pieces_goes_on_after_a_break_and_is_not_taken_back() {
+fn chunked_secret_resumes_and_is_not_rolled_back() {
     on_a_node(async |worker, _| {
         send(worker, None, json!([mount("m", "old/", "kv2")])).await;
         let (mut first, last) = (secret("big", 3, &[3]), secret("big", 3, &[1, 2]));
@@ -155,7 +155,7 @@ fn a_secret_in_pieces_goes_on_after_a_break_and_is_not_taken_back() {
 }
 
 #[test]
-fn a_dry_run_changes_nothing_and_a_mount_with_data_is_taken() {
+fn dry_run_changes_nothing_and_non_empty_mount_is_taken() {
     on_a_node(async |worker, _| {
         let planned = mount("m", "secret/", "kv1");
         let dry = async |mount: Option<&str>, item: &Value| {
@@ -172,7 +172,7 @@ fn a_dry_run_changes_nothing_and_a_mount_with_data_is_taken() {
 }
 
 #[test]
-fn a_policy_that_does_not_parse_here_takes_all_rights() {
+fn unparsable_imported_policy_denies_everything() {
     on_a_node(async |worker, _| {
         let policy =
             json!({ "name": "sys/policies/acl/odd", "content": { "text": r#"path "a" { control_group = {} }"# } });
@@ -184,7 +184,7 @@ fn a_policy_that_does_not_parse_here_takes_all_rights() {
 }
 
 #[test]
-fn names_of_secrets_go_with_their_mount() {
+fn ledger_entries_are_removed_with_their_mount() {
     on_a_node(async |worker, _| {
         send(worker, None, json!([mount("m", "old/", "kv2")])).await;
         let rows = || worker.reader().scan(keyward_model::Table::Works, None, 100).unwrap().len();
@@ -208,7 +208,7 @@ fn a_revoked_token_stays_revoked_across_a_snapshot_that_lacks_it() {
 }
 
 #[test]
-fn a_token_that_was_renewed_on_both_sides_outlives_its_end_there() {
+fn token_renewed_on_both_sides_survives_expiry_at_source() {
     on_a_node(async |worker, clock| {
         let now = worker.app.barrier.now().0;
         send(worker, None, json!([token("a", None, now, now + 60 * SECOND)])).await;
@@ -222,7 +222,7 @@ fn a_token_that_was_renewed_on_both_sides_outlives_its_end_there() {
 }
 
 #[test]
-fn a_change_that_is_refused_says_that_the_earlier_one_holds() {
+fn rejected_update_is_flagged_as_outdated() {
     on_a_node(async |worker, _| {
         let role = |kind: &str| json!({ "name": "auth/token/roles/r", "content": { "token_type": kind } });
         for (kind, outdated) in [("odd", Value::Null), ("service", Value::Null), ("odd", json!(true))] {

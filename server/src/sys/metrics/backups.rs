@@ -7,22 +7,22 @@ use super::Page;
 
 impl Page {
     pub(super) fn backups(&mut self, worker: &Worker) {
-        // The other metrics report a state that cannot be read.
+        // If the state is unreadable, other metrics report it.
         let Ok(status) = BackupStatus::load(worker.reader()) else { return };
         let (time, bytes, seconds) =
             status.last().map(|last| (last.time.seconds(), last.bytes, last.seconds)).unwrap_or_default();
-        self.level("backup_last_timestamp_seconds", "When the last finished backup began", time);
-        self.level("backup_last_size_bytes", "The size of the last backup", bytes);
-        self.level("backup_last_duration_seconds", "How long the last backup took", seconds);
+        self.level("backup_last_timestamp_seconds", "Start time of the last completed backup", time);
+        self.level("backup_last_size_bytes", "Size of the last backup", bytes);
+        self.level("backup_last_duration_seconds", "Duration of the last backup", seconds);
         let attempts = u64::from(status.failing(&worker.app).map_or(0, |failure| failure.attempts));
-        self.level("backup_failed_attempts", "Failed attempts of the schedule since its last success", attempts);
+        self.level("backup_failed_attempts", "Failed scheduled backups since the last success", attempts);
         let overdue = u64::from(status.is_overdue(&worker.app));
-        self.level("backup_overdue", "Whether the schedule has made no backup for two intervals", overdue);
+        self.level("backup_overdue", "Whether no scheduled backup succeeded for two intervals", overdue);
 
         let (time, failed, seconds) =
             status.rehearsal.map(|last| (last.time.seconds(), last.error.is_some(), last.seconds)).unwrap_or_default();
-        self.level("rehearsal_last_timestamp_seconds", "When the last rehearsal ended", time);
-        self.level("rehearsal_last_duration_seconds", "How long the last rehearsal took", seconds);
+        self.level("rehearsal_last_timestamp_seconds", "End time of the last rehearsal", time);
+        self.level("rehearsal_last_duration_seconds", "Duration of the last rehearsal", seconds);
         self.level("rehearsal_failed", "Whether the last rehearsal failed", u64::from(failed));
     }
 }

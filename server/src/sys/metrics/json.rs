@@ -1,9 +1,9 @@
-//! The same numbers as Vault's clients know them: the JSON of `sys/metrics` without a format.
+//! Metrics in Vault's JSON format, the default for `sys/metrics`.
 
 use keyward_model::Timestamp;
 use serde_json::{Map, Value, json};
 
-/// Turns the text for Prometheus, as this server writes it, into JSON. What only grows is a counter, all else a gauge.
+/// Converts this server's OpenMetrics output to JSON. Samples ending in `_total` become counters, all others gauges.
 pub(super) fn of_text(text: &str, now: Timestamp) -> Value {
     let (mut gauges, mut counters) = (Vec::new(), Vec::new());
     for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -25,7 +25,7 @@ pub(super) fn of_text(text: &str, now: Timestamp) -> Value {
     json!({ "Timestamp": moment, "Gauges": gauges, "Points": [], "Counters": counters, "Samples": [] })
 }
 
-/// Labels are words of ours and names of nodes: no quote and no comma is in them.
+/// Parses a label set. Values are fixed strings or node names, so they contain no quotes or commas.
 fn labels_of(text: &str) -> Map<String, Value> {
     let pairs = text.split(',').filter_map(|pair| pair.split_once('='));
     pairs.map(|(name, value)| (name.to_owned(), value.trim_matches('"').into())).collect()

@@ -1,7 +1,7 @@
-//! The same numbers in the older text of Prometheus, version 0.0.4, which everything understands that reads either.
+//! Metrics in Prometheus text format 0.0.4, which every scraper supports.
 
-/// Turns OpenMetrics, as this server writes it, into that text: a metric is called there as its samples are, and nothing tells
-/// units or the end.
+/// Converts this server's OpenMetrics output to format 0.0.4: metrics take the names of their samples, and the `UNIT`
+/// and `EOF` lines are dropped.
 pub(super) fn of_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut help = "";
@@ -26,7 +26,7 @@ pub(super) fn of_text(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn metrics_are_called_as_their_samples() {
+    fn metric_names_match_sample_names() {
         let text = "# HELP k_a Of a.\n# TYPE k_a counter\nk_a_total 1\n# HELP k_b Of b.\n# TYPE k_b info\nk_b_info{x=\"y\"} 1\n\
                     # HELP k_c_bytes Of c.\n# TYPE k_c_bytes gauge\n# UNIT k_c_bytes bytes\nk_c_bytes 2\n# EOF\n";
         let plain = "# HELP k_a_total Of a.\n# TYPE k_a_total counter\nk_a_total 1\n\

@@ -7,13 +7,13 @@ use super::*;
 use keyward_core::pipeline::pep;
 use crate::testing::{ask, on_a_node, request};
 
-/// Status and text of what a token is told.
+/// Scrapes with `token` and returns the status and body.
 async fn scrape(worker: &Rc<Worker>, token: &str) -> (u16, String) {
     let (status, _, text) = accept(worker, token, "?format=prometheus", "application/openmetrics-text").await;
     (status, text)
 }
 
-/// Status, content type and text of what comes for an `Accept`.
+/// Scrapes with the given `Accept` header and returns the status, content type and body.
 async fn accept(worker: &Rc<Worker>, token: &str, query: &str, kinds: &str) -> (u16, &'static str, String) {
     let mut asked = request(worker, token, "GET", &format!("sys/metrics{query}"), "");
     asked.headers.insert(header::ACCEPT, kinds.parse().unwrap());
@@ -23,7 +23,7 @@ async fn accept(worker: &Rc<Worker>, token: &str, query: &str, kinds: &str) -> (
     (answer.status, kind, String::from_utf8(answer.body(asked.id)).unwrap())
 }
 
-/// Samples by name and labels, of a text that is as OpenMetrics has it.
+/// Parses OpenMetrics text into samples, keyed by name and labels.
 fn samples(text: &str) -> BTreeMap<&str, f64> {
     assert!(text.ends_with("\n# EOF\n"), "{text}");
     let mut found = BTreeMap::new();
@@ -36,7 +36,7 @@ fn samples(text: &str) -> BTreeMap<&str, f64> {
 }
 
 #[test]
-fn numbers_move() {
+fn metrics_reflect_activity() {
     on_a_node(async |worker, _| {
         let (status, before) = scrape(worker, "root").await;
         assert_eq!(status, 200, "{before}");
@@ -47,7 +47,7 @@ fn numbers_move() {
         app.traffic.passed_on.note();
         app.traffic.link_failures.note();
         let before = samples(&before);
-        // Raft tells how far it is a moment after it answered: looked at until it has.
+        // Raft updates its status shortly after it responds, so poll.
         let mut text = String::new();
         for _ in 0..1000 {
             text = scrape(worker, "root").await.1;
@@ -86,7 +86,7 @@ fn numbers_move() {
 }
 
 #[test]
-fn whoever_may_read_them_is_told() {
+fn metrics_require_read_capability() {
     on_a_node(async |worker, _| {
         let policy = json!({ "policy": "path \"sys/metrics\" { capabilities = [\"read\"] }" }).to_string();
         assert_eq!(ask(worker, "root", "PUT", "sys/policies/acl/watch", &policy).await.0, 204);
@@ -114,7 +114,7 @@ fn whoever_may_read_them_is_told() {
 }
 
 #[test]
-fn the_form_is_the_one_that_is_asked_for() {
+fn negotiates_format() {
     on_a_node(async |worker, _| {
         let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1";
         let query = "?format=prometheus";
@@ -136,7 +136,7 @@ fn the_form_is_the_one_that_is_asked_for() {
 }
 
 #[test]
-fn without_a_format_they_are_json_as_vault_has_it() {
+fn defaults_to_vault_json() {
     on_a_node(async |worker, _| {
         worker.app.traffic.passed_on.note();
         let (status, told) = ask(worker, "root", "GET", "sys/metrics", "").await;
@@ -151,6 +151,6 @@ fn without_a_format_they_are_json_as_vault_has_it() {
         assert_eq!(named("Counters", "keyward_requests_passed_on")["Count"], 1.0);
         let (_, text) = scrape(worker, "root").await;
         let lists = ["Gauges", "Counters"].map(|list| told[list].as_array().unwrap().len());
-        assert_eq!(lists.iter().sum::<usize>(), samples(&text).len(), "each number stands there once");
+        assert_eq!(lists.iter().sum::<usize>(), samples(&text).len(), "each sample appears once");
     });
 }

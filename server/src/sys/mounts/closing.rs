@@ -1,8 +1,8 @@
-//! What closed a mount is done to its end: entries become versions, or everything below it goes.
+//! Completes the operation for which a mount was closed: a KV v1 to v2 upgrade, or removal.
 //!
-//! A mount is closed in one command and stays so until the work is done, in as many bounded commands as it takes. The
-//! request that closed it does that; after a restart, or where the request ended early, the jobs do. Two at once do no
-//! harm: each command looks at what is left.
+//! One command closes the mount, and it stays closed while the work proceeds in bounded commands. The request that
+//! closed it does the work; a background job takes over after a restart or if the request ends early. Concurrent runs
+//! are safe, because each command checks what remains.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use keyward_secrets::migration;
 use keyward_secrets::store::{MountWalk, SecretStore};
 use keyward_state::Draft;
 
-/// Leaves that one command moves, or leaves and folders that it removes, at most.
+/// Maximum number of entries upgraded, or entries and folders removed, per command.
 const LEAVES_PER_COMMAND: usize = 256;
 
-/// The work on one closed mount, and where it stands.
+/// Progress of the upgrade or removal of one closed mount.
 #[derive(Debug)]
 pub struct Closing {
     mount: Id,
@@ -35,7 +35,7 @@ pub struct Closing {
     walk: MountWalk,
 }
 
-/// Closed mounts that are not done: a line in the registry.
+/// Workflow that resumes unfinished upgrades and removals.
 pub static WORKFLOW: Workflow = Workflow {
     name: "closed mount",
     on: On::Leader,
@@ -49,7 +49,7 @@ pub static WORKFLOW: Workflow = Workflow {
     },
 };
 
-/// The work on a closed mount, done by the server itself.
+/// An upgrade or removal resumed by the server.
 struct Resumed {
     closing: Closing,
     facts: RefCell<Facts>,
@@ -62,21 +62,21 @@ impl Steps for Resumed {
 }
 
 impl Closing {
-    /// The work on this mount, from its beginning.
+    /// Starts the work on `mount` from the beginning.
     pub fn of(mount: &Mount) -> Self {
         Self::of_id(mount.id)
     }
 
     fn of_id(mount: Id) -> Self {
-        #[expect(clippy::disallowed_methods, reason = "a caller with the right to `sys/mounts` closed the mount")]
+        #[expect(clippy::disallowed_methods, reason = "a caller with access to `sys/mounts` closed the mount")]
         let operator = OperatorAuthorization::assume(mount);
         Self { mount, operator, walk: SecretStore::walk_entries(operator) }
     }
 
-    /// Does a bounded piece, with `facts` as its record.
+    /// Runs one bounded step, audited with `facts`.
     ///
     /// # Errors
-    /// Sealed, a row does not open, or nothing can be written: what was done before stays done.
+    /// Fails if the node is sealed, a row cannot be decrypted or the write fails. Earlier steps are not rolled back.
     pub async fn step(&mut self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
         let opened = worker.app.barrier.read(worker.reader(), Table::Mounts, &key_of(self.mount))?;
         let mount = opened.map(|opened| decode(opened.body.expose())).transpose()?;
@@ -87,16 +87,16 @@ impl Closing {
         }
     }
 
-    /// All pieces, for the request that closed the mount.
+    /// Runs all remaining steps, on behalf of the request that closed the mount.
     ///
     /// # Errors
-    /// As [`Closing::step`]; the jobs go on with what is left.
+    /// See [`Closing::step`]. A background job finishes the remaining work.
     pub async fn finish(mut self, worker: &Worker, facts: &RefCell<Facts>) -> Result<(), Refusal> {
         while self.step(worker, facts).await? == Left::Some {}
         Ok(())
     }
 
-    /// Makes some entries of a KV v1 mount the first versions of secrets, and opens the mount as v2 when none is left.
+    /// Converts a batch of KV v1 entries to version 1 of KV v2 secrets. Reopens the mount as v2 when none remain.
     async fn raise_some(&mut self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
         let mut walk = self.walk.clone();
         let paths = SecretStore::next_paths(worker, &mut walk, LEAVES_PER_COMMAND)?;
@@ -119,7 +119,7 @@ impl Closing {
         Ok(left)
     }
 
-    /// Removes some of what is below the mount, and with the last of it the mount.
+    /// Removes a batch of the mount's data, and the mount itself once it is empty.
     async fn remove_some(&self, worker: &Worker, facts: &RefCell<Facts>) -> Result<Left, Refusal> {
         let (left, _) = worker
             .write(facts, |draft| {
@@ -146,7 +146,7 @@ impl Closing {
         Ok(left)
     }
 
-    /// The mount, if it is still closed for this.
+    /// Returns the mount if it is still closed for the given reason.
     fn still(&self, draft: &mut Draft<'_>, closed: Closed) -> Result<Option<Mount>, Refusal> {
         let Some(opened) = draft.get(Table::Mounts, &key_of(self.mount))? else { return Ok(None) };
         Ok(Some(decode(opened.body.expose())?).filter(|mount| mount.closed == Some(closed)))

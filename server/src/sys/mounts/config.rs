@@ -1,5 +1,5 @@
-//! The `config` object of a new mount. Unlike the parameters around it, its members are taken as they are: a number where a
-//! text is wanted passes, anything else must have the right type.
+//! The `config` object of a new mount. Unlike top-level parameters, its fields are strictly typed, except that a number
+//! is accepted as a string.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,32 +12,32 @@ use keyward_wire::json::{Kind, Raw};
 
 use super::LISTS;
 
-/// What a new mount is to be like.
+/// Settings of a new mount.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Config {
-    /// Seconds; 0 = the system's.
+    /// Default lease TTL in seconds; 0 means the system default.
     pub(super) default_lease_s: i64,
-    /// Seconds; 0 = the system's.
+    /// Maximum lease TTL in seconds; 0 means the system default.
     pub(super) max_lease_s: i64,
-    /// Kept and shown.
+    /// Only stored and returned.
     pub(super) force_no_cache: bool,
-    /// Not checked yet.
+    /// Not yet validated.
     pub(super) listing_visibility: String,
-    /// Of the tokens of an auth method; not checked yet.
+    /// Token type of an auth method; not yet validated.
     pub(super) token_type: String,
-    /// Those that are not empty.
+    /// The non-empty list settings.
     pub(super) lists: BTreeMap<String, Vec<String>>,
-    /// Not checked yet; empty where none is asked for.
+    /// Not yet validated; empty if unspecified.
     pub(super) plugin_version: String,
-    /// What a mount of type `plugin` is; empty where that is said elsewhere.
+    /// Plugin name for a mount of type `plugin`; empty if given elsewhere.
     pub(super) plugin_name: String,
 }
 
 impl Config {
-    /// Of the object that came; `what` (`mount`, `auth`) stands in the text of a refusal.
+    /// Parses the `config` object. `what` (`mount` or `auth`) is used in error messages.
     ///
     /// # Errors
-    /// A member of another type; leases that are no durations, or do not go together.
+    /// Fails if a field has the wrong type, or the TTLs are invalid or inconsistent.
     pub(super) fn of(object: Option<Raw<'_>>, what: &str) -> Result<Self, Refusal> {
         let Some(object) = object else { return Ok(Self::default()) };
         let members = Members::of(object)
@@ -59,7 +59,7 @@ impl Config {
     }
 }
 
-/// Whole seconds of a lease.
+/// Parses a lease TTL into whole seconds.
 fn lease(which: &str, text: &str) -> Result<i64, Refusal> {
     if text == "system" {
         return Ok(0);
@@ -69,7 +69,7 @@ fn lease(which: &str, text: &str) -> Result<i64, Refusal> {
         .map_err(|why| Refusal::malformed(format!("unable to parse {which} TTL of {text}: {why}")))
 }
 
-/// The members, each of the type that it must have.
+/// The type-checked fields, with TTLs not yet parsed.
 struct Members {
     default_lease: String,
     max_lease: String,
@@ -77,7 +77,7 @@ struct Members {
 }
 
 impl Members {
-    /// `None` if one has another type.
+    /// Returns `None` if a field has the wrong type.
     fn of(object: Raw<'_>) -> Option<Self> {
         let text = |name| text(member(object, name)).map(Cow::into_owned);
         lockout(member(object, "user_lockout_config"))?;
@@ -105,7 +105,7 @@ impl Members {
     }
 }
 
-/// A member by its name, however it is capitalised where it does not stand there exactly; null is none.
+/// Looks up a field by exact name, then case-insensitively. Null counts as absent.
 fn member<'a>(object: Raw<'a>, name: &str) -> Option<Raw<'a>> {
     let found = object
         .get(name)
@@ -113,7 +113,7 @@ fn member<'a>(object: Raw<'a>, name: &str) -> Option<Raw<'a>> {
     found.filter(|value| value.kind() != Kind::Null)
 }
 
-/// When wrong credentials are to lock a name, as a tune says it. What is empty stays as it was.
+/// User lockout settings of a tune request. Empty fields leave the current value unchanged.
 #[derive(Debug)]
 pub(super) struct LockWish {
     threshold: String,
@@ -123,7 +123,7 @@ pub(super) struct LockWish {
 }
 
 impl LockWish {
-    /// Of the object that came; `None` if a member has another type.
+    /// Parses the object. Returns `None` if a field has the wrong type.
     pub(super) fn of(object: Raw<'_>) -> Option<Self> {
         let text = |name| text(member(object, name)).map(Cow::into_owned);
         let disabled = member(object, "lockout_disable");
@@ -135,10 +135,10 @@ impl LockWish {
         })
     }
 
-    /// Takes it over.
+    /// Applies the settings to `rules`.
     ///
     /// # Errors
-    /// A text that is no number or duration, or none that a lock can have.
+    /// Fails if a number or duration is malformed or out of range.
     pub(super) fn change(&self, rules: &mut LockRules) -> Result<(), Refusal> {
         let refused = |what: &str, why: &str| Refusal::malformed(format!("unable to parse user lockout {what}: {why}"));
         if !self.threshold.is_empty() {
@@ -161,7 +161,7 @@ impl LockWish {
     }
 }
 
-/// A text or a number, as text.
+/// Reads a string or number as a string.
 fn text(value: Option<Raw<'_>>) -> Option<Cow<'_, str>> {
     let Some(value) = value else { return Some(Cow::Borrowed("")) };
     match value.kind() {
@@ -172,7 +172,7 @@ fn text(value: Option<Raw<'_>>) -> Option<Cow<'_, str>> {
     }
 }
 
-/// Yes or no.
+/// Reads a boolean, which defaults to `false`.
 fn flag(value: Option<Raw<'_>>) -> Option<bool> {
     match value {
         None => Some(false),
@@ -181,7 +181,8 @@ fn flag(value: Option<Raw<'_>>) -> Option<bool> {
     }
 }
 
-/// Texts. Those of one text with commas are trimmed, which holds only where the name stands there `exact`ly.
+/// Reads a list of strings. A comma-separated string is split and trimmed, but is accepted only if the field name was
+/// an `exact` match.
 fn list(value: Option<Raw<'_>>, exact: bool) -> Option<Vec<String>> {
     let Some(value) = value else { return Some(Vec::new()) };
     match value.kind() {
@@ -195,7 +196,7 @@ fn list(value: Option<Raw<'_>>, exact: bool) -> Option<Vec<String>> {
     }
 }
 
-/// Settings against guessed passwords: of the right types, and without effect on a mount that checks none.
+/// Type-checks the user lockout settings. They have no effect on a mount that checks no passwords.
 fn lockout(value: Option<Raw<'_>>) -> Option<()> {
     let Some(object) = value else { return Some(()) };
     if object.kind() != Kind::Object {
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_their_types() {
+    fn rejects_fields_of_wrong_type() {
         for wrong in [
             r#"{"default_lease_ttl": true}"#,
             r#"{"max_lease_ttl": ["1h"]}"#,
@@ -244,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_show_what_is_in_them() {
+    fn parses_list_settings() {
         for (given, list) in [
             (r#"["a,b", " c ", null]"#, vec!["a,b", " c ", ""]),
             (r#"" a , ,b""#, vec!["a", "", "b"]),
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_go_together() {
+    fn validates_lease_ttls() {
         let seconds = |text: &str| of(text).map(|config| (config.default_lease_s, config.max_lease_s));
         assert_eq!(seconds(r#"{"default_lease_ttl": "1h", "max_lease_ttl": 7200}"#), Ok((3600, 7200)));
         assert_eq!(seconds(r#"{"Default_Lease_TTL": "1h", "max_lease_ttl": "system"}"#), Ok((3600, 0)));

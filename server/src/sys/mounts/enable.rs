@@ -1,4 +1,4 @@
-//! `POST sys/mounts/<path>`: a new mount.
+//! `POST sys/mounts/<path>`: enables a secrets engine or auth method.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,16 +21,16 @@ use keyward_wire::json::Raw;
 use super::{check_place, check_reachable, plugin, shown};
 use crate::sys::mounts::config::Config;
 
-/// Options as given, as text; `None` where they are null.
+/// Mount options as strings; `None` if null.
 type Options = Option<BTreeMap<String, String>>;
 
-/// What `token_type` may say of an auth method.
+/// Valid `token_type` values of an auth method.
 pub(super) const TOKEN_TYPES: [&str; 5] = ["", "default-service", "default-batch", "service", "batch"];
 
-/// Makes the mount that the request describes.
+/// Creates the requested mount.
 ///
 /// # Errors
-/// It describes none that can be; the place is taken.
+/// Fails if the parameters are invalid or the path is in use.
 pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Result<Answer, Refusal> {
     let mut mount = wanted(context, auth, place)?;
     let entropy = context.worker.app.barrier.entropy();
@@ -45,7 +45,7 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
         }
         None if context.params.get("store").is_some() => {
             return Err(Refusal::malformed(format!(
-                "secrets of type \"{}\" stand in no other store",
+                "mount type \"{}\" has no external store",
                 mount.type_name()
             )));
         }
@@ -74,17 +74,17 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
         .await
 }
 
-/// Makes sure that rules in force name the secrets of a mount at this place by its scheme.
+/// Checks that the active rules refer to secrets at this mount path by the mount's scheme.
 ///
 /// # Errors
-/// They do not, and would hold no more.
+/// Fails if a rule uses another scheme and would stop applying.
 pub(super) fn check_rules(worker: &Worker, place: &str, scheme: &str) -> Result<(), Refusal> {
     let (rules, keyring) = (Arc::clone(&worker.tables()?.rules), worker.app.barrier.keyring()?);
     let mut seen = Seen { keyring: &keyring, reader: worker.reader() };
     rules.check_scheme(&mut seen, place.trim_end_matches('/'), scheme)
 }
 
-/// The mount that the request describes, checked in the order of Vault.
+/// Builds the mount from the request, validating in the same order as Vault.
 fn wanted(context: &Context<'_>, auth: bool, place: &str) -> Result<Mount, Refusal> {
     let params = context.params;
     let text = |name: &str| params.string(name).map(|text| text.unwrap_or_default().into_owned());
@@ -113,7 +113,7 @@ fn wanted(context: &Context<'_>, auth: bool, place: &str) -> Result<Mount, Refus
     if auth && name == "token" {
         return Err(Refusal::malformed("token credential backend cannot be instantiated"));
     }
-    // The path is looked at before the type.
+    // The path is checked before the type.
     if let Some(taken) = context.worker.tables()?.mounts.conflict(place) {
         return Err(Refusal::malformed(format!("path is already in use at {}", shown(taken))));
     }
@@ -145,7 +145,7 @@ fn wanted(context: &Context<'_>, auth: bool, place: &str) -> Result<Mount, Refus
     })
 }
 
-/// None where the caller says null, empty where nothing is said.
+/// Returns the `options` parameter: `None` if null, empty if absent.
 fn options(context: &Context<'_>) -> Result<Options, Refusal> {
     let null = matches!(context.params.map("options"), Ok(Some(text)) if text == "null");
     let given = context.params.pairs("options")?;
@@ -156,7 +156,7 @@ fn version(options: &Options) -> &str {
     options.as_ref().and_then(|options| options.get("version")).map_or("", String::as_str)
 }
 
-/// The name of the type: `kv-v1` and `kv-v2` are `kv` with that version. No other type has versions.
+/// Normalises the type name: `kv-v1` and `kv-v2` become `kv` with a `version` option. No other type has versions.
 fn settle_version<'a>(auth: bool, asked: &'a str, options: &mut Options) -> Result<&'a str, Refusal> {
     let settled = match asked {
         "kv" if !auth => return Ok("kv"),
@@ -172,7 +172,7 @@ fn settle_version<'a>(auth: bool, asked: &'a str, options: &mut Options) -> Resu
     Ok("kv")
 }
 
-/// Only what is built in can be mounted.
+/// Rejects any plugin version other than the built-in one.
 fn refuse_other_version(auth: bool, name: &str, asked: &str) -> Result<(), Refusal> {
     if asked.is_empty() {
         return Ok(());
@@ -189,7 +189,7 @@ fn refuse_other_version(auth: bool, name: &str, asked: &str) -> Result<(), Refus
     Err(Refusal::malformed(format!("cannot select non-builtin version of {built_in}")))
 }
 
-/// What a mount keeps of the `token_type` that is given.
+/// Returns the `token_type` to store, applying the default.
 pub(super) fn token_type(given: String) -> String {
     if given.is_empty() { "default-service".to_owned() } else { given }
 }

@@ -1,4 +1,4 @@
-//! Mounts that come from a Vault, and the lifetimes of its token store.
+//! Imports mounts and token store TTLs from Vault.
 
 use keyward_api::import::content;
 use keyward_api::import::content::Lifetimes;
@@ -23,11 +23,11 @@ use keyward_state::Draft;
 use super::enable::{self, TOKEN_TYPES};
 use super::{LISTS, check_place, check_reachable, shown};
 
-/// A mount, by its UUID at the source.
+/// Importer for mounts, keyed by their UUID at the source.
 pub const MOUNT: Importer =
     Importer { below: "mounts/", object: "imported mounts", look, prepare, remove, keeps_removals: false, tell: None };
 
-/// The lifetimes of the token store. Those of the system count as none.
+/// Importer for the token store's TTLs. System defaults count as absent.
 pub const TOKEN_STORE: Importer = Importer {
     below: "auth/token/tune",
     object: "imported mounts",
@@ -44,10 +44,10 @@ pub const TOKEN_STORE: Importer = Importer {
     tell: None,
 };
 
-/// The mount that an item describes, with a fresh id.
+/// Builds the mount that an item describes, with a new id.
 ///
 /// # Errors
-/// It describes none that can be.
+/// Fails if the item does not describe a valid mount.
 pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal> {
     let auth = given.path.starts_with("auth/");
     let stands = if auth { Stands::Auth } else { Stands::Secrets };
@@ -105,7 +105,7 @@ fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     Ok(Prepared::new(move |draft| put(draft, at, &wanted)))
 }
 
-/// An empty mount at its path becomes the imported one: a development server has `secret/`.
+/// Stores the imported mount. An empty mount at the same path, such as a development server's `secret/`, is taken over.
 fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal> {
     let mut own = mount_of(draft, at, at.name)?;
     for other in current(draft)? {
@@ -121,8 +121,8 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal>
         {
             own = Some(Mount { kind: wanted.kind.clone(), ..other });
         } else if in_the_way && Fact::Owns(other.id).get(draft, at.source)?.is_some() {
-            // The source has removed or moved that one, which goes first.
-            return Err(waits(format!("{} of an earlier snapshot is in its way", other.path)));
+            // The source has removed or moved the conflicting mount; that change must be imported first.
+            return Err(waits(format!("its path conflicts with {} from an earlier snapshot", other.path)));
         } else if in_the_way {
             return Err(taken(format!("the path is in use here by {}", shown(&other))));
         } else if other.accessor == wanted.accessor {
@@ -134,7 +134,7 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal>
         own.serving()?;
         if own.kind != wanted.kind {
             return Err(Refusal::malformed(
-                "it has another version of KV here: disable it, and open the snapshot again",
+                "the local mount has a different KV version: disable it, and open the snapshot again",
             ));
         }
         (mount.id, mount.moves) = (own.id, own.moves);
@@ -144,11 +144,12 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, wanted: &Mount) -> Result<(), Refusal>
     mounts::put(draft, &mount)
 }
 
-/// Its things are removed one by one before. What was made here keeps the mount.
+/// Removes an imported mount, after its items were removed individually. A mount with locally created data is not
+/// removed.
 fn remove(draft: &mut Draft<'_>, at: At<'_>) -> Result<(), Refusal> {
     let Some(mount) = mount_of(draft, at, at.name)? else { return Ok(()) };
     if !is_empty(draft, &mount)? || !ledger::clear(draft, mount.id, &mut 0)? {
-        return Err(waits(format!("{} holds what was made or changed here: disable it if it is to go", mount.path)));
+        return Err(waits(format!("{} contains data created or changed locally: disable it to remove it", mount.path)));
     }
     if mount.is_auth() {
         credentials::end(draft, mount.id)?;
@@ -164,7 +165,7 @@ fn is_alike(one: &Mount, other: &Mount) -> bool {
 }
 
 fn is_empty(draft: &mut Draft<'_>, mount: &Mount) -> Result<bool, Refusal> {
-    #[expect(clippy::disallowed_methods, reason = "the caller has the right to `sys/import`")]
+    #[expect(clippy::disallowed_methods, reason = "the caller has access to `sys/import`")]
     if !SecretStore::is_empty(draft, OperatorAuthorization::assume(mount.id))? {
         return Ok(false);
     }

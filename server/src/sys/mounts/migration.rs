@@ -1,4 +1,5 @@
-//! `sys/mounts/<path>/migration`. If no mount is at `<path>`, the request is about a mount whose own path ends in `migration`.
+//! `sys/mounts/<path>/migration`. If there is no mount at `<path>`, the request addresses a mount whose path ends in
+//! `migration`.
 
 use std::sync::Arc;
 

@@ -1,15 +1,15 @@
-//! Versions of plugins. Our engines are built in, so there is one version of each, and to ask for another is a mistake.
+//! Plugin names and versions. All engines are built in, so each has one version and any other is an error.
 
 use keyward_wire::gotext::quote;
 
 use keyward_node::build::PLUGIN_VERSION;
 use keyward_core::error::Refusal;
 
-/// Login methods that Vault and OpenBao have built in, and this server does not.
+/// Auth methods that are built into Vault or OpenBao but not into Keyward.
 const METHODS: [&str; 11] =
     ["alicloud", "aws", "azure", "cf", "gcp", "github", "kerberos", "ldap", "oci", "okta", "radius"];
 
-/// The same of secrets engines.
+/// Secrets engines that are built into Vault or OpenBao but not into Keyward.
 const ENGINES: [&str; 21] = [
     "ad",
     "alicloud",
@@ -34,7 +34,8 @@ const ENGINES: [&str; 21] = [
     "kmip",
 ];
 
-/// The refusal of what cannot be mounted. It begins as clients know it, and says where nothing is missing on this machine.
+/// Returns the error for an unknown mount type. It starts with Vault's wording and, for an unsupported Vault built-in,
+/// adds that there is nothing to install.
 pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
     let why = match auth {
         true if METHODS.contains(&name) => {
@@ -48,10 +49,10 @@ pub(super) fn not_found(auth: bool, name: &str) -> Refusal {
     Refusal::malformed(format!("plugin not found in the catalog: {name}{why}"))
 }
 
-/// The version that a caller asks for, in its canonical form (`v1.2.0-beta+build`); `None` for the one that is built in.
+/// Returns the requested version in canonical form (`v1.2.0-beta+build`), or `None` if it is the built-in version.
 ///
 /// # Errors
-/// It is no version.
+/// Fails if it is not a valid version.
 pub(super) fn other_version(asked: &str) -> Result<Option<String>, Refusal> {
     let version = canonical(asked).ok_or_else(|| {
         Refusal::malformed(format!(
@@ -62,7 +63,7 @@ pub(super) fn other_version(asked: &str) -> Result<Option<String>, Refusal> {
     Ok((version != PLUGIN_VERSION).then_some(version))
 }
 
-/// Three numbers at least, then what marks a version before a release (`-`), then what marks its build (`+`).
+/// Normalises a version to at least three numbers, followed by any pre-release (`-`) and build (`+`) identifiers.
 fn canonical(text: &str) -> Option<String> {
     let text = text.strip_prefix('v').unwrap_or(text);
     let (text, build) = match text.split_once('+') {
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_has_numbers_and_marks() {
+    fn normalises_versions() {
         for (asked, version) in [
             ("1", "v1.0.0"),
             ("v1.2", "v1.2.0"),
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_offered_is_not_missing() {
+    fn explains_unsupported_vault_builtins() {
         let told = |auth, name| match not_found(auth, name) {
             Refusal::Malformed(text) => text.into_owned(),
             other => unreachable!("{other:?}"),
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_that_is_built_in_is_no_other() {
+    fn accepts_builtin_version() {
         assert_eq!(other_version(PLUGIN_VERSION).unwrap(), None);
     }
 }

@@ -1,4 +1,4 @@
-//! What clients ask before they use a mount: `sys/internal/ui/mounts[/<path>]`.
+//! `sys/internal/ui/mounts[/<path>]`: the preflight request that clients send before using a mount.
 
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
@@ -11,10 +11,10 @@ use keyward_core::error::Refusal;
 
 const PATH: Field = Field::captured("path");
 
-/// The mount that a path belongs to. Never 404: clients would take that for KV v1.
+/// Returns the mount that contains `path`. Never responds with 404, which clients would interpret as KV v1.
 ///
 /// # Errors
-/// No token, or one that may do nothing there.
+/// Fails if there is no token, or it has no access to the mount.
 pub(super) fn one(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     let session = context.session()?;
     let path = if path.ends_with('/') { path.to_owned() } else { format!("{path}/") };
@@ -29,7 +29,7 @@ pub(super) fn one(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> 
     let tables = context.worker.tables()?;
     let (mount, rest) = tables.mounts.resolve(&path).ok_or_else(refused)?;
     let rights = context.worker.rights(session)?;
-    // Rules permit what no ACL policy reaches.
+    // Rules can grant access where no ACL policy does.
     let is_permitted =
         || rights.others().is_some() && rights.permit(Operation::Read, &format!("{}data/{rest}", mount.path));
     if !rights.reach(&mount.path) && !is_permitted() {
@@ -40,10 +40,10 @@ pub(super) fn one(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> 
     Ok(context.with_parameter_warnings(Answer::data(&info), &[PATH]))
 }
 
-/// All mounts that a token can reach, and those that are shown to everybody.
+/// Lists the mounts that the token can access, plus those with unauthenticated listing visibility.
 ///
 /// # Errors
-/// A token that is not valid.
+/// Fails if the token is invalid.
 pub(super) fn all(context: &Context<'_>) -> Result<Answer, Refusal> {
     if context.request.token().is_some() && context.permit.session().is_none() {
         return Err(Refusal::Unauthenticated);

@@ -1,4 +1,4 @@
-//! `sys/remount`: a mount moves with all its data, in one command, since rows know its id and not its path.
+//! `sys/remount`: moves a mount and its data in one command, since rows refer to the mount by id, not by path.
 
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
@@ -13,17 +13,17 @@ use serde_json::json;
 use super::enable::check_rules;
 use super::{PROTECTED, check_place, check_reachable};
 
-/// What `sys/remount` declares.
+/// Parameters of `sys/remount`.
 const FIELDS: [Field; 2] = [Field::text("from"), Field::text("to")];
-/// What `sys/remount/status/<id>` declares.
+/// Parameter of `sys/remount/status/<id>`.
 const ID: Field = Field::captured("migration_id");
-/// Tokens stay where they are, and nothing comes to stand beside them under a like name.
+/// The token store cannot be moved, and no mount can be moved to a path with this prefix.
 const TOKENS: &str = "auth/token";
 
-/// What became of a move.
+/// Returns the status of a remount.
 ///
 /// # Errors
-/// There was none of this id.
+/// Fails if the id is unknown.
 pub(super) fn status(context: &Context<'_>, id: &str) -> Result<Answer, Refusal> {
     if id.is_empty() {
         return Err(Refusal::UnsupportedPath);
@@ -40,7 +40,7 @@ pub(super) fn status(context: &Context<'_>, id: &str) -> Result<Answer, Refusal>
 /// Moves a mount.
 ///
 /// # Errors
-/// No such mount; a place that is taken or protected.
+/// Fails if the mount does not exist, or a path is in use or protected.
 pub(super) async fn remount(context: &Context<'_>) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let (from, to) = places(context)?;
@@ -72,7 +72,7 @@ pub(super) async fn remount(context: &Context<'_>) -> Result<Answer, Refusal> {
         .await
 }
 
-/// From where to where, each with a trailing slash.
+/// Returns the source and destination paths, each with a trailing slash.
 fn places(context: &Context<'_>) -> Result<(String, String), Refusal> {
     let text = |name: &str| context.params.string(name).map(|text| text.unwrap_or_default().into_owned());
     let (from, to) = (text("from")?, text("to")?);
@@ -113,7 +113,7 @@ fn places(context: &Context<'_>) -> Result<(String, String), Refusal> {
     Ok((from, to))
 }
 
-/// A place must be written the shortest way, and be readable.
+/// Rejects a destination that is not canonical or contains non-printable characters.
 fn refuse_unclean(to: &str) -> Result<(), Refusal> {
     if to.is_empty() {
         return Err(Refusal::malformed("invalid destination mount path \"/\""));
@@ -147,7 +147,7 @@ mod tests {
     use crate::testing::{ask, on_a_node};
 
     #[test]
-    fn of_the_moves_of_a_mount_the_newest_are_known() {
+    fn status_is_retained_for_most_recent_remounts() {
         on_a_node(async |worker, _| {
             let mut ids = Vec::new();
             let places: Vec<String> = (0..=MOVES_MAX).map(|number| format!("place-{number}")).collect();

@@ -1,4 +1,4 @@
-//! `sys/mounts/<path>/store`: where the secrets of a mount stand, if that is in another store.
+//! `sys/mounts/<path>/store`: configuration of a mount's external store.
 
 use std::sync::Arc;
 
@@ -12,22 +12,23 @@ use keyward_wire::gotext::quote;
 
 use super::place;
 
-/// The mount whose store is meant. `None`: there is no mount there, so that the path is that of a mount that ends with `store`.
+/// Returns the mount at `path` and its external store. `None` means that there is no such mount, so the request
+/// addresses a mount whose path ends in `store`.
 fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'static Elsewhere)>, Refusal> {
     let place = place(false, path);
     let tables = context.worker.tables()?;
     let Some(mount) = tables.mounts.get(&place) else { return Ok(None) };
     let elsewhere = Engine::of(mount).and_then(|engine| engine.elsewhere).ok_or_else(|| {
-        Refusal::malformed(format!("the secrets of {} stand here, and in no other store", quote(&place)))
+        Refusal::malformed(format!("mount {} has no external store", quote(&place)))
     })?;
     mount.serving()?;
     Ok(Some((Arc::clone(mount), elsewhere)))
 }
 
-/// Where the secrets stand and how the store is. No credential is shown.
+/// Returns the store's location and status, without credentials.
 ///
 /// # Errors
-/// They stand here; there is no such mount.
+/// Fails if the mount does not exist or has no external store.
 pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     let Some((mount, elsewhere)) = mount(context, path)? else {
         return super::read(context, false, &format!("{path}/store"));
@@ -36,10 +37,10 @@ pub(super) async fn read(context: &Context<'_>, path: &str) -> Result<Answer, Re
     Ok(context.with_parameter_warnings(Answer::data(&shown), &[]))
 }
 
-/// Sets other credentials or another address, once they work.
+/// Verifies and stores new credentials or a new address.
 ///
 /// # Errors
-/// They do not; there is no such mount.
+/// Fails if verification fails or the mount does not exist.
 pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, Refusal> {
     let Some((mount, elsewhere)) = mount(context, path)? else {
         return super::change(context, false, &format!("{path}/store")).await;
@@ -50,7 +51,7 @@ pub(super) async fn write(context: &Context<'_>, path: &str) -> Result<Answer, R
         |draft| {
             let now = current_at(draft, &mount.path)?.filter(|now| now.id == mount.id && now.told == mount.told);
             let mut now =
-                now.ok_or_else(|| Refusal::Unavailable("the mount was changed meanwhile; try again".into()))?;
+                now.ok_or_else(|| Refusal::Unavailable("the mount was modified concurrently; try again".into()))?;
             now.serving()?;
             settled.put(draft, &mut now)?;
             put(draft, &now)

@@ -1,4 +1,4 @@
-//! `sys/mounts/<path>/tune`: reading and changing a mount's settings, and raising KV v1 to v2.
+//! `sys/mounts/<path>/tune`: reads and changes a mount's settings, and upgrades KV v1 to v2.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use super::{LISTS, config, enable, plugin};
 use crate::sys::mounts::closing::Closing;
 
-/// What the path declares.
+/// Parameters of the tune endpoint.
 const FIELDS: [Field; 13] = [
     Field::captured("path"),
     Field::text("default_lease_ttl"),
@@ -36,15 +36,15 @@ const FIELDS: [Field; 13] = [
     Field::text("plugin_version"),
     Field::map("user_lockout_config"),
 ];
-/// Mounts of the system, whose settings are fixed.
+/// System mounts, which cannot be tuned.
 const FIXED: [&str; 4] = ["cubbyhole/", "sys/", "audit/", "identity/"];
-/// What may be set even there.
+/// Parameters that are allowed even on system mounts.
 const NOT_FIXED: [&str; 3] = ["path", "audit_non_hmac_request_keys", "audit_non_hmac_response_keys"];
 
-/// The settings of a mount.
+/// Returns a mount's settings.
 ///
 /// # Errors
-/// No such mount.
+/// Fails if the mount does not exist.
 pub(super) fn read(context: &Context<'_>, place: &str) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     let tables = context.worker.tables()?;
@@ -76,14 +76,14 @@ pub(super) fn read(context: &Context<'_>, place: &str) -> Result<Answer, Refusal
     Ok(context.with_parameter_warnings(Answer::injected(&Value::Object(out)), &FIELDS))
 }
 
-/// What a request wants changed; what it does not name stays.
+/// Parameters of a tune request. Omitted settings are unchanged.
 struct Wish {
     default_lease_s: Option<i64>,
     max_lease_s: Option<i64>,
-    /// When wrong credentials lock a name.
+    /// User lockout settings.
     lockout: Option<config::LockWish>,
     description: Option<String>,
-    /// As asked for.
+    /// Not yet validated.
     plugin_version: Option<String>,
     lists: BTreeMap<&'static str, Vec<String>>,
     listing_visibility: Option<String>,
@@ -103,7 +103,7 @@ impl Wish {
                     .map_err(|why| Refusal::malformed(why.into_owned())),
             }
         };
-        // Null is a text, too: the empty one.
+        // Null counts as an empty string.
         let text = |name: &str| -> Result<Option<String>, Refusal> {
             let given = params.get(name).is_some();
             Ok(params.string(name)?.map(std::borrow::Cow::into_owned).or_else(|| given.then(String::new)))
@@ -134,7 +134,7 @@ impl Wish {
     }
 }
 
-/// That nothing is named which cannot be set there.
+/// Rejects parameters that cannot be tuned on a system mount.
 fn refuse_fixed(context: &Context<'_>, place: &str) -> Result<(), Refusal> {
     if !FIXED.iter().any(|fixed| place.starts_with(fixed)) {
         return Ok(());
@@ -146,15 +146,16 @@ fn refuse_fixed(context: &Context<'_>, place: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Changes them.
+/// Changes a mount's settings.
 ///
 /// # Errors
-/// No such mount, or values that do not go together.
+/// Fails if the mount does not exist or the values are inconsistent.
 pub(super) async fn write(context: &Context<'_>, place: &str) -> Result<Answer, Refusal> {
     context.params.check(&FIELDS)?;
     refuse_fixed(context, place)?;
     let absent = || Refusal::malformed(format!("tune of path {} failed: no mount entry found", quote(place)));
-    // Not of what lies around `place`: a policy that denies the mount's own path would not hold.
+    // Require the exact mount path. Accepting a path inside the mount would bypass a policy that denies the mount's own
+    // path.
     let tables = context.worker.tables()?;
     tables.mounts.resolve(place).filter(|(_, below)| below.is_empty()).ok_or_else(absent)?;
     let wish = Wish::of(context)?;
@@ -169,7 +170,7 @@ pub(super) async fn write(context: &Context<'_>, place: &str) -> Result<Answer, 
                 let step = change(&mut mount, &wish, engine.is_some_and(|engine| engine.locks))?;
                 let raised = from != mount.kind;
                 if raised {
-                    mount.kind = from; // it becomes version 2 when its entries are
+                    mount.kind = from; // becomes version 2 once its entries are upgraded
                     mount.closed = Some(Closed::Raising);
                 }
                 if mount.kind == IDENTITY {
@@ -191,7 +192,7 @@ pub(super) async fn write(context: &Context<'_>, place: &str) -> Result<Answer, 
     Ok(answer)
 }
 
-/// A step of a KV mount's version: from none that was named (0) to 1, or from either of them to 2.
+/// A KV version upgrade: from unspecified (0) to 1, or from either to 2.
 #[derive(Clone, Copy)]
 struct Step {
     from: i64,
@@ -207,7 +208,7 @@ impl Step {
     }
 }
 
-/// `locks`: whether its engine locks names.
+/// Applies `params` to `mount`. `locks` is whether its engine supports user lockout.
 fn change(mount: &mut Mount, wish: &Wish, locks: bool) -> Result<Option<Step>, Refusal> {
     leases(mount, wish)?;
     if let Some(lockout) = &wish.lockout {
@@ -258,7 +259,7 @@ fn leases(mount: &mut Mount, wish: &Wish) -> Result<(), Refusal> {
     if is_token && [wish.default_lease_s, wish.max_lease_s].into_iter().flatten().any(|lease_s| lease_s < 0) {
         return Err(Refusal::malformed("the lease of a token cannot be negative: no token would live"));
     }
-    // A negative one may stand there from before it was refused.
+    // A negative TTL may have been stored before such values were rejected.
     let stands = |lease_s: i64| if is_token { lease_s.max(0) } else { lease_s };
     let default = wish.default_lease_s.unwrap_or_else(|| stands(mount.default_lease_s));
     let max = wish.max_lease_s.unwrap_or_else(|| stands(mount.max_lease_s));
@@ -271,7 +272,7 @@ fn leases(mount: &mut Mount, wish: &Wish) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Sets the options that are not empty, and drops the others.
+/// Sets options with non-empty values and removes those with empty values.
 fn options(mount: &mut Mount, wanted: &BTreeMap<String, String>) -> Result<Option<Step>, Refusal> {
     let step = match wanted.get("version") {
         Some(text) => version(mount, text)?,
@@ -294,7 +295,7 @@ fn options(mount: &mut Mount, wanted: &BTreeMap<String, String>) -> Result<Optio
     Ok(step)
 }
 
-/// The step to another version, if that is one.
+/// Applies the requested KV version and returns the upgrade, if the version changes.
 fn version(mount: &mut Mount, text: &str) -> Result<Option<Step>, Refusal> {
     let named = mount.options.as_ref().and_then(|options| options.get("version"));
     let from = match &*mount.kind {

@@ -1,4 +1,4 @@
-//! ACL policies that come from a Vault.
+//! Imports ACL policies from Vault.
 
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::DEFAULT_POLICY;
@@ -15,7 +15,7 @@ use keyward_core::tables::policies::Stored;
 use keyward_core::error::Refusal;
 use keyward_api::import::content::Policy;
 
-/// A policy, by the name that it has here.
+/// Importer for policies, keyed by local name.
 pub const POLICY: Importer = Importer {
     below: "policies/acl/",
     object: "imported policies",
@@ -29,7 +29,7 @@ pub const POLICY: Importer = Importer {
     }),
 };
 
-/// `default` counts as absent while it has the text that it began with.
+/// Returns the policy's local state. An unmodified `default` policy counts as absent.
 fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusal> {
     let found = policies::get(draft, at.name)?.filter(|found| at.name != "default" || found.text != DEFAULT_POLICY);
     let Some(Stored { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates, .. }) = found else {
@@ -38,19 +38,19 @@ fn look(draft: &mut Draft<'_>, at: At<'_>) -> Result<Option<SecretBytes>, Refusa
     state_of(&Policy { text, expires, allow_slashes_in_templates, allow_wildcards_in_templates }).map(Some)
 }
 
-/// A text that does not parse here is stored all the same. WHY: it may deny something, and then its holders must have no rights
-/// rather than those of their other policies.
+/// A policy that fails to parse is still stored: it may contain a deny, so its holders must lose all access instead of
+/// keeping that of their other policies.
 fn prepare<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let (name, policy): (_, Policy) = (at.name, given.read()?);
     let is_built_in = matches!(name, "root" | "response-wrapping");
     if is_built_in || name.is_empty() || name.len() > NAME_BYTES_MAX || name != name.trim().to_lowercase() {
-        return Err(Refusal::malformed("a policy cannot have this name here"));
+        return Err(Refusal::malformed("this policy name is reserved or invalid"));
     }
     let note = keyward_policy::parse(&policy.text).err().map(|error| error.to_string());
     if let Some(why) = note.as_ref().filter(|_| name == "default") {
         return Err(Refusal::malformed(why.clone()));
     }
-    let note = note.map(|why| format!("whoever holds it has no rights until it is written anew: {why}"));
+    let note = note.map(|why| format!("tokens with this policy have no access until it is rewritten: {why}"));
     Ok(Prepared { state: Some(state_of(&policy)?), note, ..Prepared::new(move |draft| put(draft, name, &policy)) })
 }
 

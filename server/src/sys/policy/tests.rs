@@ -12,21 +12,21 @@ use crate::testing::{ask, on_a_node, records};
 const TEXT: &str = "path \"secret/data/a\" { capabilities = [\"read\"] }";
 
 #[test]
-fn names_come_before_the_folders_beside_them() {
+fn lists_names_before_folders() {
     let mut names = vec!["b/z", "a", "b/a/x", "c", "b", "b/b/y", "c/x", "b/b/x", "-"];
     names.sort_unstable_by(|a, b| listed_before(a, b));
     assert_eq!(names, ["-", "a", "b", "c", "c/x", "b/z", "b/b/x", "b/b/y", "b/a/x"]);
 }
 
 #[test]
-fn a_policy_of_before_reads_as_one_without_an_end() {
+fn old_row_decodes_without_expiration() {
     let row = br#"{"name":"a","text":"path \"a\" {}","modified":5,"version":3}"#;
     let expected = Stored { version: 3, ..Stored::new("a", "path \"a\" {}".into(), Timestamp(5)) };
     assert_eq!(policies::decode(row).unwrap(), expected);
 }
 
 #[test]
-fn a_policy_that_has_ended_grants_nothing_and_is_not_there() {
+fn expired_policy_grants_nothing_and_is_hidden() {
     on_a_node(async |worker, clock| {
         let path = "sys/policies/acl/p";
         let write = |more: Value| {
@@ -56,7 +56,7 @@ fn a_policy_that_has_ended_grants_nothing_and_is_not_there() {
 }
 
 #[test]
-fn a_policy_in_place_of_an_ended_one_begins_anew() {
+fn replacing_expired_policy_resets_version() {
     on_a_node(async |worker, clock| {
         let path = "sys/policies/acl/p";
         let ends = json!({ "policy": TEXT, "ttl": 10, "cas": -1, "cas_required": true }).to_string();
@@ -72,7 +72,7 @@ fn a_policy_in_place_of_an_ended_one_begins_anew() {
 }
 
 #[test]
-fn a_name_with_blanks_needs_the_right_to_the_name_without() {
+fn padded_name_requires_access_to_trimmed_name() {
     on_a_node(async |worker, _| {
         let verbs = r#"capabilities = ["create", "read", "update", "patch", "delete"]"#;
         let rules = json!({ "policy": format!("path \"sys/policies/acl/p \" {{ {verbs} }}") }).to_string();
@@ -89,13 +89,13 @@ fn a_name_with_blanks_needs_the_right_to_the_name_without() {
     });
 }
 
-/// The texts of the audit records about objects of this kind.
+/// Returns the audit records for objects of this kind.
 fn records_of(worker: &Worker, object: &str) -> Vec<Value> {
     records(worker).into_iter().filter(|record| record["change"]["object"] == object).collect()
 }
 
 #[test]
-fn the_record_of_an_end_names_the_policy_as_its_writing_did() {
+fn expiry_and_write_records_use_same_reference() {
     on_a_node(async |worker, clock| {
         for name in ["p", "q"] {
             let body = json!({ "policy": TEXT, "ttl": 10 }).to_string();
@@ -116,7 +116,7 @@ fn the_record_of_an_end_names_the_policy_as_its_writing_did() {
 }
 
 #[test]
-fn the_first_end_is_that_of_all_policies() {
+fn first_expiry_is_earliest_of_all_policies() {
     on_a_node(async |worker, _| {
         let first_end = || policies::first_end(&worker.tables().unwrap().policies);
         assert_eq!(first_end(), None);
@@ -135,7 +135,7 @@ async fn store(worker: &Rc<Worker>, name: &str, text: &str) {
 }
 
 #[test]
-fn a_stored_policy_that_does_not_parse_takes_all_rights_of_who_holds_it() {
+fn unparsable_stored_policy_denies_everything() {
     on_a_node(async |worker, _| {
         store(worker, "p", TEXT).await;
         store(worker, "odd", "path \"secret/data/a\" { capabilities = [\"deny\"").await;
@@ -152,7 +152,7 @@ fn a_stored_policy_that_does_not_parse_takes_all_rights_of_who_holds_it() {
 }
 
 #[test]
-fn null_in_a_list_denies_on_where_it_is_stored() {
+fn stored_policy_with_null_in_list_still_denies() {
     on_a_node(async |worker, _| {
         let text =
             r#"{"path":{"secret/*":{"capabilities":["create","update"],"denied_parameters":{"options":[null]}}}}"#;
@@ -168,7 +168,7 @@ fn null_in_a_list_denies_on_where_it_is_stored() {
 }
 
 #[test]
-fn the_default_policy_gets_no_end() {
+fn default_policy_cannot_expire() {
     on_a_node(async |worker, _| {
         for (path, end) in [
             ("sys/policies/acl/default", json!({ "policy": TEXT, "ttl": 10 })),

@@ -1,4 +1,4 @@
-//! The text of a policy as it comes in a parameter.
+//! Decodes the policy text parameter, which may be base64.
 
 use base64::Engine as _;
 use base64::alphabet;
@@ -6,27 +6,27 @@ use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 
 use keyward_core::error::Refusal;
 
-/// As tools write it, and as lenient about the last bits as they are.
+/// Standard base64, tolerating trailing bits as other tools do.
 const ENCODED: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
-/// What is meant: text that decodes as base64, line breaks aside, is taken for an encoded policy.
+/// Returns the policy text. Input that is valid base64, ignoring line breaks, is decoded.
 ///
 /// # Errors
-/// It decodes to something that is no text.
+/// Fails if the decoded bytes are not UTF-8.
 pub(super) fn decoded(given: &str) -> Result<String, Refusal> {
     let dense: Vec<u8> = given.bytes().filter(|byte| !matches!(byte, b'\r' | b'\n')).collect();
     let Ok(bytes) = ENCODED.decode(dense) else { return Ok(given.to_owned()) };
     String::from_utf8(bytes).map_err(|error| {
         let (good, _) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
         let good = String::from_utf8_lossy(good);
-        // Where a stray byte makes the text wrong in another way, that is what is said.
+        // If the invalid byte also causes a syntax error, report that instead.
         let text = String::from_utf8_lossy(error.as_bytes());
         keyward_policy::accept(&text).map_or_else(|error| Refusal::malformed(error.to_string()), |_| stray_byte(&good))
     })
 }
 
-/// The refusal of a byte that comes after `good`.
+/// Returns the error for an invalid byte after the valid prefix `good`.
 fn stray_byte(good: &str) -> Refusal {
     let line = 1 + good.matches('\n').count();
     let column = 1 + good.rsplit('\n').next().map_or(0, |last| last.chars().count());
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_decoded_as_tools_encode_them() {
+    fn decodes_base64_leniently() {
         for (given, text) in [
             ("IyBvaw==", "# ok"),
             ("Iy\nBv\r\naw==\n", "# ok"),
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_refused_with_their_place() {
+    fn rejects_invalid_utf8_with_position() {
         for (bytes, why) in [
             (&b"\xff\xfe\0"[..], "At 1:1: illegal char"),
             (b"# ok\n\xff", "At 2:1: illegal char"),

@@ -1,4 +1,4 @@
-//! Writing a policy, as a whole or in part.
+//! Writes and patches policies.
 
 use keyward_model::Timestamp;
 use keyward_policy::Operation;
@@ -11,19 +11,19 @@ use keyward_core::tables::policies;
 use keyward_core::tables::policies::Stored;
 use keyward_core::error::Refusal;
 
-/// Longest policy name, in bytes.
+/// Maximum length of a policy name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 512;
 
-/// The version that stands for "there must be none yet".
+/// The `cas` value that requires the policy not to exist.
 const NONE_YET: i64 = -1;
 
-/// What a call says of the policy.
+/// Parameters of a policy write.
 struct Wish<'a> {
     name: &'a str,
-    /// Only what is named is changed; else what is not named is reset.
+    /// If set, omitted fields are unchanged; otherwise they are reset.
     patch: bool,
     text: Option<String>,
-    /// The version that must stand there.
+    /// The expected current version.
     cas: Option<i64>,
     cas_required: Option<bool>,
     end: Option<End>,
@@ -31,18 +31,18 @@ struct Wish<'a> {
     slashes: Option<bool>,
 }
 
-/// When the policy ends.
+/// When the policy expires.
 #[derive(Clone, Copy)]
 enum End {
     At(Timestamp),
-    /// So many seconds after it is written.
+    /// Seconds after the write.
     After(i64),
 }
 
-/// Writes the policy `name`, which the caller wrote as `given`.
+/// Writes the policy `name`, which the caller spelled `given`.
 ///
 /// # Errors
-/// What is asked for is not valid, or not for the version that stands there.
+/// Fails if the parameters are invalid or the check-and-set fails.
 pub(super) async fn write(context: &Context<'_>, face: Face, given: &str, name: &str) -> Result<Answer, Refusal> {
     let mut warnings = Vec::new();
     let lower = given.to_lowercase();
@@ -50,7 +50,7 @@ pub(super) async fn write(context: &Context<'_>, face: Face, given: &str, name: 
         warnings.push(format!("policy name was converted to {lower}"));
     }
     let wish = Wish::read(context, face, name, &mut warnings)?;
-    // Without an answer of its own there is no place for what the path does not know.
+    // Warnings about unknown parameters are added only if the response has a body anyway.
     if wish.patch || !warnings.is_empty() {
         warnings.extend(context.params.warnings(face.fields()));
     }
@@ -66,7 +66,7 @@ pub(super) async fn write(context: &Context<'_>, face: Face, given: &str, name: 
 }
 
 impl<'a> Wish<'a> {
-    /// Reads the fields and looks at what can be judged without the policy that stands there, in the order of the API.
+    /// Parses the parameters and runs the checks that do not depend on the stored version, in the API's order.
     fn read(context: &Context<'_>, face: Face, name: &'a str, warnings: &mut Vec<String>) -> Result<Self, Refusal> {
         let (params, patch) = (context.params, context.request.operation == Operation::Patch);
         let is_built_in = matches!(name, "root" | "response-wrapping");
@@ -81,7 +81,7 @@ impl<'a> Wish<'a> {
             given = params.string("rules")?;
             warnings.push("'rules' is deprecated, please use 'policy' instead".into());
         }
-        // WHY: a patch with `null` is one with an empty text, and the text of `root` is empty.
+        // A patch with `null` counts as empty text, and the text of `root` is empty.
         let keeps = patch && name != "root" && params.get("policy").is_none();
         if !keeps && given.as_ref().is_none_or(|text| text.is_empty()) {
             return Err(Refusal::malformed("'policy' parameter not supplied or empty"));
@@ -107,12 +107,12 @@ impl<'a> Wish<'a> {
         if is_built_in {
             return Err(Refusal::malformed(format!("cannot update \"{name}\" policy")));
         }
-        // It cannot be deleted, either: what every token may stays until somebody writes it anew.
+        // Nor can it be deleted: the baseline access of every token remains until the policy is rewritten.
         if name == "default" && end.is_some() {
             return Err(Refusal::malformed("cannot set an end for default policy"));
         }
         if name.len() > NAME_BYTES_MAX {
-            return Err(Refusal::malformed(format!("a policy name has at most {NAME_BYTES_MAX} bytes")));
+            return Err(Refusal::malformed(format!("a policy name must be at most {NAME_BYTES_MAX} bytes")));
         }
         Ok(Self {
             name,
@@ -126,7 +126,7 @@ impl<'a> Wish<'a> {
         })
     }
 
-    /// The policy as it will stand.
+    /// Returns the policy to store.
     fn settle(&self, draft: &mut Draft<'_>) -> Result<Stored, Refusal> {
         let before = policies::get(draft, self.name)?;
         if self.patch && before.is_none() {
@@ -156,7 +156,7 @@ impl<'a> Wish<'a> {
         Ok(next)
     }
 
-    /// Whether the version that stands there is the one that is meant. A patch is always for what it finds.
+    /// Checks `cas` against the stored version. A patch does not require `cas`.
     fn is_for(&self, before: Option<&Stored>) -> Result<(), Refusal> {
         let required = self.cas_required == Some(true) || before.is_some_and(|before| before.cas_required);
         let version = before.map_or(0, |before| before.version);

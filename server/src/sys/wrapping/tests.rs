@@ -21,7 +21,7 @@ async fn unwrap(worker: &Rc<Worker>, caller: &str, token: &str) -> (u16, Value) 
 }
 
 #[test]
-fn a_wrapping_token_that_takes_out_another_spends_its_own_use() {
+fn unwrapping_another_token_consumes_callers_use() {
     on_a_node(async |worker, _| {
         let (own, other, third) =
             (wrapped(worker, "own").await, wrapped(worker, "other").await, wrapped(worker, "third").await);
@@ -30,14 +30,14 @@ fn a_wrapping_token_that_takes_out_another_spends_its_own_use() {
         assert_eq!(unwrap(worker, &own, &third).await.0, 403);
         assert_eq!(unwrap(worker, "root", &own).await.0, 400);
         assert_eq!(unwrap(worker, "root", &third).await.1["data"]["about"], json!("third"));
-        // As header and body it is one token, and gives what it has.
+        // The same token in header and body unwraps its own content.
         let both = wrapped(worker, "both").await;
         assert_eq!(unwrap(worker, &both, &both).await.1["data"]["about"], json!("both"));
     });
 }
 
 #[test]
-fn a_wrong_token_in_the_body_costs_a_wrapping_token_nothing() {
+fn wrong_token_in_body_does_not_consume_callers_use() {
     on_a_node(async |worker, _| {
         let own = wrapped(worker, "own").await;
         assert_eq!(unwrap(worker, &own, "typo").await.0, 400);
@@ -50,7 +50,7 @@ fn a_wrong_token_in_the_body_costs_a_wrapping_token_nothing() {
 }
 
 #[test]
-fn a_refused_unwrap_is_recorded_with_its_caller() {
+fn rejected_unwrap_is_audited_with_caller() {
     on_a_node(async |worker, _| {
         let weak = json!({ "id": "weak", "policies": ["none"], "no_default_policy": true }).to_string();
         assert_eq!(ask(worker, "root", "POST", "auth/token/create", &weak).await.0, 200);

@@ -6,7 +6,7 @@ use keyward_state::Columns;
 use super::*;
 use crate::testing::{ask, on_a_node};
 
-/// A KV v1 mount `m` with these entries.
+/// Creates a KV v1 mount `m` with these entries.
 async fn filled(worker: &Rc<Worker>, entries: &[(String, usize)]) {
     assert_eq!(ask(worker, "root", "POST", "sys/mounts/m", r#"{"type":"kv"}"#).await.0, 204);
     let tree = keyward_state::tree::Tree { mount: mount(worker).id, leaves: Table::Entries };
@@ -28,7 +28,7 @@ fn mount(worker: &Worker) -> Mount {
     Mount::clone(worker.tables().unwrap().mounts.get("m/").unwrap())
 }
 
-/// What the first command of a request does that then ends.
+/// Closes the mount, like a request that is interrupted after its first command.
 async fn close(worker: &Worker, closed: Closed) {
     let mut mount = mount(worker);
     mount.closed = Some(closed);
@@ -46,7 +46,7 @@ fn nested(count: usize) -> Vec<(String, usize)> {
 }
 
 #[test]
-fn a_raise_that_was_left_is_gone_on_with() {
+fn interrupted_upgrade_is_resumed() {
     on_a_node(async |worker, _| {
         filled(worker, &nested(600)).await;
         close(worker, Closed::Raising).await;
@@ -61,7 +61,7 @@ fn a_raise_that_was_left_is_gone_on_with() {
         let facts = RefCell::new(facts_of_server(worker));
         assert_eq!(Closing::of(&mount(worker)).step(worker, &facts).await.unwrap(), Left::Some);
         assert_eq!(count(worker), [600 - LEAVES_PER_COMMAND as u64, 256, 256, 28]);
-        // What a new process knows: nothing but the rows.
+        // A new runner has only the stored rows, as after a restart.
         Runner::new(&WORKFLOW).turn(worker).await.unwrap();
         assert_eq!(count(worker), [0, 600, 600, 28]);
         for number in [0, 1, 255, 256, 599] {
@@ -74,7 +74,7 @@ fn a_raise_that_was_left_is_gone_on_with() {
 }
 
 #[test]
-fn a_raise_that_was_left_can_be_removed_whole() {
+fn partly_upgraded_mount_can_be_removed() {
     on_a_node(async |worker, _| {
         filled(worker, &nested(300)).await;
         close(worker, Closed::Raising).await;
@@ -87,7 +87,7 @@ fn a_raise_that_was_left_can_be_removed_whole() {
 }
 
 #[test]
-fn a_command_holds_little_of_large_entries() {
+fn large_entries_are_upgraded_one_per_command() {
     on_a_node(async |worker, _| {
         filled(worker, &[]).await;
         for number in 0..4 {
