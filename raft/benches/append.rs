@@ -1,11 +1,10 @@
-//! What an append with its flush costs, and what a command costs from enqueue to outcome.
+//! Measures the latency of an append with its flush, and of a command from enqueue to outcome.
 //!
-//! `cargo bench -p keyward-raft [-- FOLDER [CLIENTS…]]`: the folder decides which disk is measured; the default is the
-//! system's folder for temporary files. With numbers of clients, only commands are measured. A command is what a KV
-//! write is: a new version, and the next revision of one of 1000 rows. Each figure is of one run; the machine should be
-//! quiet.
+//! `cargo bench -p keyward-raft [-- DIR [CLIENTS…]]`: the directory selects the disk to measure and defaults to the
+//! system's temporary directory. If client counts are given, only commands are measured. Each command is a KV write: a
+//! new version, and the next revision of one of 1000 rows. Each figure comes from a single run, so use an idle machine.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a bench prints, and may stop")]
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints and may panic")]
 
 #[path = "../tests/common/mod.rs"]
 mod common;
@@ -51,7 +50,7 @@ fn main() {
     }
 }
 
-/// Decides commands as the server does for KV writes: ten versions of each row are kept.
+/// Builds commands as the server does for KV writes, retaining ten versions of each row.
 struct Leader {
     sum: StateSum,
     rows: Vec<(Row, [u8; 32], VecDeque<u64>)>,
@@ -91,7 +90,7 @@ impl Leader {
     }
 }
 
-/// Appends batches one after the other, each awaited.
+/// Appends batches sequentially, waiting for each flush.
 fn append(base: &std::path::Path, batch: u64, size: usize) {
     let dir = tempfile::tempdir_in(base).unwrap();
     let ground = Ground {
@@ -124,7 +123,8 @@ fn append(base: &std::path::Path, batch: u64, size: usize) {
     log.close().unwrap();
 }
 
-/// Clients that each submit one command after the other; one lock keeps deciding and enqueueing in one order.
+/// Runs clients that each submit commands sequentially. One lock ensures commands are enqueued in the order they are
+/// built.
 fn commands(base: &std::path::Path, clients: usize) {
     let dir = tempfile::tempdir_in(base).unwrap();
     let store = Store::open(&dir.path().join("state"), &keyward_storage::Options::default()).unwrap();
@@ -168,7 +168,7 @@ fn commands(base: &std::path::Path, clients: usize) {
     runtime.block_on(node.shutdown()).unwrap();
 }
 
-/// Processor time of this process so far.
+/// Returns the CPU time used by this process.
 fn cpu() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let ticks: u64 = stat.split(' ').skip(13).take(2).map(|field| field.parse::<u64>().unwrap()).sum();

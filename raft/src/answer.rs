@@ -1,14 +1,15 @@
-//! What openraft calls when a write is done with: a closure, so that nobody has to be woken to pass the word on.
+//! A closure-based openraft responder, which avoids waking a task just to forward the result of a write.
 
 use openraft::raft::responder::Responder;
 
 use crate::types::Types;
 
-/// A closure that gets the result. Dropped uncalled, it drops what it holds, and that must be answer enough.
+/// A responder that passes the result to a closure. If it is dropped uncalled, dropping the captured values must notify
+/// the waiters.
 pub struct Answer<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Answer<T> {
-    /// Calls `then` with the result.
+    /// Creates a responder that calls `callback` with the result.
     pub fn new(then: impl FnOnce(T) + Send + 'static) -> Self {
         Self(Box::new(then))
     }

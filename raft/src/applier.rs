@@ -1,4 +1,4 @@
-//! The thread that changes the state: it applies entries, and tells those who wait when readers see them.
+//! The state machine thread: applies entries, and notifies waiters once readers can see them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,18 +27,18 @@ use crate::submit::Landed;
 use crate::transit::Transit;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types, log_id};
 
-/// Sums that are kept, to compare with those of other nodes.
+/// Number of state sums retained for comparison with other nodes.
 const SUMS_KEPT: usize = 1024;
-/// Sums that a node tells the leader.
+/// Number of state sums that a follower reports to the leader.
 const SUMS_TOLD: usize = 16;
 
-/// So many times as much log as otherwise is kept for a member that gets a snapshot.
+/// Factor by which the log may exceed its size limit while a member is receiving a snapshot.
 const KEPT_FACTOR: u64 = 4;
 
-/// Between two looks whether the node stops, while the log is slow.
+/// Interval between checks for shutdown while waiting for a slow log flush.
 const STOP_LOOK: Duration = Duration::from_millis(200);
 
-/// How far the state is, for everyone to see.
+/// The progress of the state machine, shared between threads.
 pub(crate) struct Standing {
     state: Mutex<State>,
     /// Index after the last applied entry.
@@ -52,11 +52,11 @@ struct State {
     membership: StoredMembership,
     snapshot: Option<SnapshotMeta>,
     store: Store,
-    /// What the state added up to after the last entries, the newest last.
+    /// The state sum after each recent entry, newest last.
     sums: VecDeque<(u64, StateSum)>,
 }
 
-/// What the thread works with.
+/// The state owned by the state machine thread.
 pub(crate) struct Applier {
     pub(crate) jobs: Jobs,
     pub(crate) writer: Option<Writer>,
@@ -64,9 +64,9 @@ pub(crate) struct Applier {
     pub(crate) purging: Arc<Purging>,
     pub(crate) log: Log,
     pub(crate) log_bytes_max: u64,
-    /// Bytes of the log that stay for other nodes, if there are any.
+    /// Bytes of log retained for other members, if there are any.
     pub(crate) log_bytes_kept: u64,
-    /// Who gets a snapshot, and will need the log after it.
+    /// The log retained for members that are receiving a snapshot.
     pub(crate) transit: Arc<Transit>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) settler: Arc<Settler>,
@@ -74,10 +74,10 @@ pub(crate) struct Applier {
 }
 
 impl Standing {
-    /// Where the writer stands.
+    /// Reads the applied position and the membership from `writer`.
     ///
     /// # Errors
-    /// The stored membership is not one.
+    /// The stored membership cannot be decoded.
     pub(crate) fn of(store: Store, writer: &Writer) -> io::Result<Self> {
         let membership = stored_membership(writer)?;
         let applied = writer.applied().map(to_log_id);
@@ -87,9 +87,9 @@ impl Standing {
         Ok(Self { state, applied_next, applied_term: AtomicU64::new(term_of(applied)) })
     }
 
-    /// Returns when the entry `index` is applied and readers see it.
+    /// Waits until entry `index` is applied and visible to readers.
     pub(crate) async fn reach(&self, index: u64) {
-        // Fails only without a sender, which is here.
+        // This fails only if the sender is dropped, and `self` owns it.
         drop(self.applied_next.subscribe().wait_for(|next| *next > index).await);
     }
 
@@ -98,12 +98,12 @@ impl Standing {
         (state.applied, state.membership.clone())
     }
 
-    /// The term of the last applied entry, which readers see; 0 before the first. Cheap.
+    /// Returns the term of the last applied entry visible to readers, or 0 before the first. Cheap.
     pub(crate) fn applied_term(&self) -> u64 {
         self.applied_term.load(Ordering::Acquire)
     }
 
-    /// Readers see everything up to `last`, and nothing in the observer's caches is older.
+    /// Announces that all entries up to `last` are visible to readers and reflected in the observer's caches.
     fn show(&self, last: Option<LogId>) {
         self.applied_term.store(term_of(last), Ordering::Release);
         self.applied_next.send_replace(last.map_or(0, |at| at.index + 1));
@@ -114,29 +114,29 @@ impl Standing {
         *self.applied_next.borrow()
     }
 
-    /// The last position made durable, and the state that holds it.
+    /// Returns the last durable position and the database that holds it.
     pub(crate) fn snapshot(&self) -> Option<(SnapshotMeta, SnapshotData)> {
         let state = self.state();
         Some((state.snapshot.clone()?, SnapshotData::Live(state.store.clone())))
     }
 
-    /// The folder of the state.
+    /// Returns the directory of the state database.
     pub(crate) fn directory(&self) -> PathBuf {
         self.state().store.directory().to_owned()
     }
 
-    /// The state itself.
+    /// Returns the state database.
     pub(crate) fn store(&self) -> Store {
         self.state().store.clone()
     }
 
-    /// What the state added up to after some of the last entries, the newest last.
+    /// Returns the state sums after the most recent entries, newest last.
     pub(crate) fn sums(&self) -> Vec<(u64, StateSum)> {
         let state = self.state();
         state.sums.range(state.sums.len().saturating_sub(SUMS_TOLD)..).copied().collect()
     }
 
-    /// The first of the entries after which another node's state added up to something else than this one's.
+    /// Returns the index of the first entry for which another node's reported sum differs from this node's.
     pub(crate) fn differs(&self, told: &[(u64, StateSum)]) -> Option<u64> {
         let state = self.state();
         let differs = |(index, sum): &&(u64, StateSum)| {
@@ -152,7 +152,7 @@ impl Standing {
 }
 
 impl Applier {
-    /// The thread's body.
+    /// Runs the thread.
     pub(crate) fn run(mut self) {
         while let Some(job) = self.jobs.next() {
             match job {
@@ -176,7 +176,7 @@ impl Applier {
         }
     }
 
-    /// Any failure here ends the process: going on would let this node's state part from the others'.
+    /// Reports a fatal error, which ends the process: continuing would let this node's state diverge from the others'.
     fn failed(&self, error: &ApplyError) -> io::Error {
         let message = error.to_string();
         if !matches!(error, ApplyError::Stopped) {
@@ -227,7 +227,7 @@ impl Applier {
             }
             told.extend(load.waiters.into_iter().zip(done.into_iter().map(|(_, outcome)| Ok(outcome))));
         }
-        // Whoever reads from here on finds nothing in the observer's caches that these entries made old.
+        // The observer has invalidated its caches, so reads from here on see no stale data.
         self.standing.show(Some(last));
         tell_all(told);
         for responder in responders {
@@ -235,7 +235,7 @@ impl Applier {
         }
         self.log.release(last.index + 1);
         if changes {
-            // A quiet leader writes entries of nothing: no reason to write to the database.
+            // An idle leader writes blank entries, which are no reason to write to the database.
             self.settler.mark();
         }
         if self.log.bytes() > self.log_bytes_max
@@ -247,9 +247,10 @@ impl Applier {
         Ok(())
     }
 
-    /// Waits until this node's own log holds everything up to `last`, durably. Entries that others committed come here when
-    /// they are only queued for it, and a state ahead of its log is one that no start accepts. A sole voter never waits:
-    /// its own flush is what commits.
+    /// Waits until the local log is durable up to `last`.
+    ///
+    /// Entries committed by other nodes can arrive here while still queued for the local log, and startup rejects a
+    /// state that is ahead of its log. A sole voter never waits, because its own flush is what commits an entry.
     fn wait_for_log(&mut self, last: LogId) -> Result<(), ApplyError> {
         if self.log.is_durable(last.index) {
             return Ok(());
@@ -259,14 +260,14 @@ impl Applier {
             match flushed.recv_timeout(STOP_LOOK) {
                 Ok(result) => return result.map_err(ApplyError::Io),
                 Err(RecvTimeoutError::Disconnected) => return Err(ApplyError::Io(closed())),
-                // The log may wait for space for good.
+                // The log may wait for disk space indefinitely.
                 Err(RecvTimeoutError::Timeout) if self.jobs.is_stopping() => return Err(ApplyError::Stopped),
                 Err(RecvTimeoutError::Timeout) => {}
             }
         }
     }
 
-    /// Writes `entries`, however long the disk stays full: they are committed, so there is no other way on.
+    /// Applies `entries`, retrying for as long as the disk is full. They are committed, so they cannot be skipped.
     fn write(&mut self, entries: &[keyward_storage::Entry<'_>]) -> Result<Vec<Vec<Outcome>>, ApplyError> {
         self.wait_for_room()?;
         let mut waited = false;
@@ -288,7 +289,7 @@ impl Applier {
         }
     }
 
-    /// Waits until the observer can keep what comes of more entries.
+    /// Waits until the observer has capacity for the results of more entries.
     fn wait_for_room(&mut self) -> Result<(), ApplyError> {
         if self.observer.has_room() {
             return Ok(());
@@ -303,11 +304,13 @@ impl Applier {
         Ok(())
     }
 
-    /// Promises that the log may be purged up to `durable`, or less, if others need more of it.
+    /// Advances the snapshot, which allows the log to be purged, to `durable`, or less far if other members need the
+    /// entries.
     fn promise(&self, durable: Option<LogId>) -> io::Result<(SnapshotMeta, SnapshotData)> {
         self.purging.durable_next.fetch_max(durable.map_or(0, |at| at.index + 1), Ordering::AcqRel);
         let upto = self.purged_next(durable)?;
-        // A membership may have come after the look at what is durable; and whatever is kept of the entries must be, too.
+        // A membership entry may have been applied since `durable` was read. The observer's data derived from the
+        // entries must be durable too.
         if upto > durable || self.is_kept(upto.map(|upto| upto.index)) || self.observer.before_purge().is_err() {
             return self.put_off();
         }
@@ -322,25 +325,29 @@ impl Applier {
         self.standing.snapshot().ok_or_else(|| io::Error::other("there is no snapshot yet"))
     }
 
-    /// Whether there is something to purge, when `last` is applied.
+    /// Returns whether any entries can be purged once `last` is applied.
     fn may_purge(&self, last: LogId) -> bool {
         let next = if self.keeps_for_others() { self.log.before_last(self.log_bytes_kept) } else { Some(last.index) };
         let members = self.standing.state().membership.log_id().map(|id| id.index);
         next > self.log.purged().map(|purged| purged.index) && !self.is_kept(next.max(members))
     }
 
-    /// Whether somebody will need entries up to `upto`, and may have them. WHY: without them it would need another snapshot
-    /// as soon as it has this one, and so on for as long as much is written. On a full disk nothing is, and space counts more.
+    /// Returns whether entries up to `upto` are retained for a member that is receiving a snapshot.
+    ///
+    /// Without them the member would need another snapshot as soon as it has this one, for as long as the write load
+    /// lasts. On a full disk there are no writes, and freeing space takes priority.
     fn is_kept(&self, upto: Option<u64>) -> bool {
         !self.log.is_full()
             && self.log.bytes() <= self.log_bytes_max.saturating_mul(KEPT_FACTOR)
             && self.transit.first().is_some_and(|index| upto > Some(index))
     }
 
-    /// Up to where the log may be purged when everything up to `durable` is durable in the state. With other nodes a part of
-    /// the log is kept, as long as it is not old: one that is a little behind shall not need all of the state.
+    /// Returns how far the log may be purged, given that the state is durable up to `durable`.
+    ///
+    /// If there are other members, part of the log is retained until it expires, so that a follower that lags slightly
+    /// does not need a full snapshot.
     fn purged_next(&self, durable: Option<LogId>) -> io::Result<Option<LogId>> {
-        // A snapshot names the membership that it holds, and that must not be one of later.
+        // A snapshot includes its membership, which must not come from a later entry.
         let members = *self.standing.state().membership.log_id();
         if !self.keeps_for_others() {
             return Ok(durable.max(members));
@@ -356,12 +363,13 @@ impl Applier {
         self.log_bytes_kept > 0 && self.standing.state().membership.nodes().count() > 1
     }
 
-    /// Promises nothing new: the log purges up to what the last snapshot names, which it did already. After a start that is
-    /// where the log begins: the state is durable up to there, or it would not begin there.
+    /// Returns the previous snapshot, so nothing more is purged. After startup that is the start of the log: the state
+    /// must be durable up to there, or the log would not have been purged.
     fn put_off(&self) -> io::Result<(SnapshotMeta, SnapshotData)> {
         self.purging.asked.store(false, Ordering::Release);
         let mut state = self.standing.state();
-        // WHY: kept, and not only given. The library ends a leader that has none for a node which needs one.
+        // Store the snapshot as well as returning it: openraft stops a leader that has no snapshot for a follower that
+        // needs one.
         if let (None, Some(purged)) = (&state.snapshot, self.log.purged()) {
             let last_membership = state.membership.clone();
             state.snapshot = Some(SnapshotMeta { last_log_id: Some(purged), last_membership });
@@ -369,7 +377,7 @@ impl Applier {
         Ok((state.snapshot.clone().unwrap_or_default(), SnapshotData::Live(state.store.clone())))
     }
 
-    /// Puts another state in the place of this one. Readers of the old one go on until they let go of it.
+    /// Replaces the state with a snapshot. Existing readers continue on the old state until they release it.
     fn install(&mut self, meta: &SnapshotMeta, data: &SnapshotData) -> Result<(), ApplyError> {
         let store = self.standing.state().store.clone();
         let received = match data {
@@ -380,7 +388,8 @@ impl Applier {
                 path
             }
         };
-        // Entries that contradict the snapshot were voided before this: a start must not find them beside the new state.
+        // Entries that conflict with the snapshot were truncated earlier. Flush so that a restart cannot find them with
+        // the new state.
         self.log.flush_now().map_err(ApplyError::Io)?;
         self.writer = None;
         store.install(&received)?;
@@ -409,13 +418,13 @@ impl Applier {
     }
 }
 
-/// One entry, taken apart.
+/// A decoded log entry.
 pub(crate) struct Load {
     at: LogId,
     kind: Kind,
     commands: Vec<Command>,
     waiters: Vec<Waiter<Landed>>,
-    /// What the state has to add up to after it, where that is known.
+    /// The expected state sum after this entry, if known.
     leaves: Option<StateSum>,
 }
 
@@ -447,12 +456,12 @@ impl Load {
         Ok(Self { at, kind, commands, waiters, leaves })
     }
 
-    /// Which it is.
+    /// Returns the entry's index.
     pub(crate) fn index(&self) -> u64 {
         self.at.index
     }
 
-    /// As the state takes it.
+    /// Returns the entry in the form that the state database applies.
     pub(crate) fn entry(&self) -> keyward_storage::Entry<'_> {
         let content = match &self.kind {
             Kind::Blank => Content::Blank,
@@ -463,7 +472,7 @@ impl Load {
     }
 }
 
-/// Why the state cannot go on.
+/// A fatal state machine error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
     #[error(transparent)]
@@ -471,7 +480,7 @@ pub(crate) enum ApplyError {
     #[error("log entry {}: {error}; start the newer keyward that wrote it", at.index)]
     Commands { at: LogId, error: keyward_model::CommandError },
     #[error(
-        "after log entry {} the state is not the one that was decided: its database was changed outside of keyward; let a new node take this one's place, or restore its folder",
+        "after log entry {} the state does not match the expected checksum: its database was changed outside of keyward; replace this node with a new one, or restore its data directory",
         at.index
     )]
     Damaged { at: LogId },
@@ -479,9 +488,9 @@ pub(crate) enum ApplyError {
     Io(io::Error),
     #[error("the state database was closed by an earlier failure")]
     NoWriter,
-    #[error("the node stopped while the disk was full or slow; the next start applies what waited")]
+    #[error("the node stopped while the disk was full or slow; pending entries are applied at the next start")]
     Stopped,
-    #[error("the snapshot holds another state than its sender said; fetch it anew")]
+    #[error("the snapshot does not match its metadata; fetch it again")]
     OtherSnapshot,
 }
 
@@ -495,14 +504,14 @@ fn stored_membership(writer: &Writer) -> io::Result<StoredMembership> {
 pub(crate) fn read_membership(at: Position, bytes: &[u8]) -> io::Result<StoredMembership> {
     let membership = decode_membership(bytes).ok_or_else(|| {
         io::Error::other(format!(
-            "the membership of log entry {} has a format that this keyward does not know; start the newer one that wrote it",
+            "the membership of log entry {} has an unknown format; start the newer keyward that wrote it",
             at.index
         ))
     })?;
     Ok(StoredMembership::new(Some(to_log_id(at)), membership))
 }
 
-/// A position as openraft names it.
+/// Returns the term of `at`, or 0 if there is none.
 fn term_of(at: Option<LogId>) -> u64 {
     at.map_or(0, |at| at.leader_id.term)
 }
@@ -511,7 +520,7 @@ pub(crate) fn to_log_id(at: Position) -> LogId {
     log_id(at.term, at.leader, at.index)
 }
 
-/// A log id as the state database names it.
+/// Converts a log ID to a state database position.
 pub(crate) fn to_position(at: LogId) -> Position {
     Position { term: at.leader_id.term, leader: at.leader_id.node_id, index: at.index }
 }

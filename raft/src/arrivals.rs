@@ -1,29 +1,29 @@
-//! Answers on their way back to the threads that wait for them: outcomes of commands, and read points.
+//! Batched delivery of command outcomes and read points to the threads that wait for them.
 //!
-//! A waker called from another thread costs a system call. Those of a batch were asked for by few threads; so they go back
-//! as one parcel for each thread, and are dealt out there, where waking a task costs next to nothing.
+//! Waking a task from another thread costs a system call. The waiters of a batch belong to only a few threads, so the
+//! results are sent as one message per thread and dispatched there, where waking a task is almost free.
 
 use tokio::sync::{mpsc, oneshot};
 
-/// Deals out what is in one parcel.
+/// Delivers one batch of results to its waiters.
 type Deal = Box<dyn FnOnce() + Send>;
 
-/// Where the answers for one thread arrive. Clones are the same place.
+/// The queue through which one thread receives its results. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct Arrivals(mpsc::UnboundedSender<Deal>);
 
-/// Deals out what arrives, on the thread that waits for it.
+/// The receiving end of a [`CompletionQueue`]. It delivers results on the waiting thread.
 pub struct Dealer(mpsc::UnboundedReceiver<Deal>);
 
 impl Arrivals {
-    /// A place for one thread, which runs the dealer as a task as long as it waits for answers there.
+    /// Creates a queue for one thread. That thread must run the dispatcher as a task while it waits for results.
     pub fn new() -> (Self, Dealer) {
         let (sender, receiver) = mpsc::unbounded_channel();
         (Self(sender), Dealer(receiver))
     }
 
     fn bring<T: Send + 'static>(&self, parcel: Vec<(oneshot::Sender<T>, T)>) {
-        // Where nobody deals any more each is told from here.
+        // If the dispatcher is gone, deliver from this thread.
         if let Err(mpsc::error::SendError(deal)) = self.0.send(Box::new(|| tell_each(parcel))) {
             deal();
         }
@@ -31,7 +31,7 @@ impl Arrivals {
 }
 
 impl Dealer {
-    /// Runs until the last [`Arrivals`] of this place is gone.
+    /// Runs until the last clone of the [`CompletionQueue`] is dropped.
     pub async fn run(mut self) {
         while let Some(deal) = self.0.recv().await {
             deal();
@@ -41,31 +41,31 @@ impl Dealer {
 
 impl std::fmt::Debug for Dealer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Dealer").finish_non_exhaustive()
+        f.debug_struct("CompletionDispatcher").finish_non_exhaustive()
     }
 }
 
 fn tell_each<T>(parcel: Vec<(oneshot::Sender<T>, T)>) {
     for (sender, answer) in parcel {
-        sender.send(answer).ok(); // it need not wait any more
+        sender.send(answer).ok(); // the receiver may have been dropped
     }
 }
 
-/// Where one answer is awaited. Dropped, it tells its other end that none comes.
+/// The sending end for one result. Dropping it closes the receiver.
 pub(crate) struct Waiter<T> {
     sender: oneshot::Sender<T>,
     arrivals: Option<Arrivals>,
 }
 
 impl<T> Waiter<T> {
-    /// One that is told through `arrivals`, if there are any, and its other end.
+    /// Creates a waiter and its receiver. The result is delivered through `completions`, if given.
     pub(crate) fn new(arrivals: Option<&Arrivals>) -> (Self, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
         (Self { sender, arrivals: arrivals.cloned() }, receiver)
     }
 }
 
-/// Answers many, each thread with one wake-up.
+/// Delivers many results, waking each thread once.
 pub(crate) fn tell_all<T: Send + 'static>(told: impl IntoIterator<Item = (Waiter<T>, T)>) {
     let mut parcels: Vec<(Arrivals, Vec<_>)> = Vec::new();
     for (Waiter { sender, arrivals }, answer) in told {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn answers_arrive_with_a_dealer_and_without() {
+    async fn delivers_results_with_and_without_a_dispatcher() {
         let (arrivals, dealer) = Arrivals::new();
         let (elsewhere, gone) = Arrivals::new();
         drop(gone);
@@ -101,7 +101,7 @@ mod tests {
             if n % 3 == 0
                 && let Some(dealer) = dealer.take()
             {
-                assert!(waiting.try_recv().is_err(), "it arrives with the dealer");
+                assert!(waiting.try_recv().is_err(), "the result is delivered by the dispatcher");
                 dealer.run().await;
             }
             assert_eq!(waiting.try_recv(), Ok(n));

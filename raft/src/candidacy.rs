@@ -1,18 +1,18 @@
-//! How ready a node is to lead.
+//! A node's eligibility for leadership.
 
-/// Whether a node is to lead; the later, the rather.
+/// A node's eligibility for leadership, ordered from least to most eligible.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Candidacy {
-    /// It must not: it could answer nobody, or is about to be taken away, or to end.
+    /// Must not lead: the node cannot serve requests, is about to be removed, or is shutting down.
     Barred,
-    /// It would rather not, and does where nobody else can: it could answer reads only.
+    /// Leads only if no other node can: the node could serve only reads.
     Reluctant,
-    /// As any other.
+    /// Fully eligible.
     Willing,
 }
 
 impl Candidacy {
-    /// The byte that says so to another node.
+    /// Returns the wire encoding.
     pub(crate) fn encode(self) -> u8 {
         match self {
             Self::Barred => 0,
@@ -21,7 +21,7 @@ impl Candidacy {
         }
     }
 
-    /// What another node said; `None` if that is none of it.
+    /// Decodes another node's response, or returns `None` if it is invalid.
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         [Self::Barred, Self::Reluctant, Self::Willing].into_iter().find(|known| *body == [known.encode()])
     }
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_is_what_is_heard() {
+    fn candidacy_round_trips() {
         for said in [Candidacy::Barred, Candidacy::Reluctant, Candidacy::Willing] {
             assert_eq!(Candidacy::decode(&[said.encode()]), Some(said));
         }

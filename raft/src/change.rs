@@ -1,4 +1,4 @@
-//! How members and leader are changed: one change at a time, each by joint consensus.
+//! Membership changes and leadership transfer. Membership changes run one at a time, by joint consensus.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,26 +21,26 @@ use crate::restore::restore;
 use crate::roster::{Member, Role, Roster};
 use crate::types::{Types, Vote};
 
-/// How long a change may take.
+/// Timeout for a membership change.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
-/// How long one voter is given to take over.
+/// Time that one voter is given to take over leadership.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(1);
-/// Whoever was not heard for so long is not asked to take over unless by name.
+/// A voter that has not responded for this long is offered leadership only if it is named explicitly.
 const SILENT_MS: u64 = 250;
-/// Nor is whoever lacks more entries than this: it would first have to get them, in the moment in which nobody can read or
-/// write.
+/// A voter that lags by more entries than this is offered leadership only if it is named explicitly: it would have to
+/// catch up while the cluster can serve neither reads nor writes.
 ///
-/// WHY: appends that are under way go on when a leader hands over, but there may be 64 of them with 1024 entries each. This is
-/// about what one that keeps up lacks at any moment.
+/// In-flight appends continue during a transfer, but there may be 64 of them with 1024 entries each. This limit is
+/// roughly the lag of a follower that is keeping up.
 const LAG_MAX: u64 = 64;
 
-/// Why the members or the leader did not change as asked.
+/// An error from a membership change or leadership transfer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeError {
-    /// Another node leads, or none; nothing changed.
-    #[error("this node does not lead")]
+    /// This node is not the leader; nothing changed.
+    #[error("this node is not the leader")]
     NotLeader {
-        /// The node that leads, if one is known.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
     /// No such member; nothing changed.
@@ -49,16 +49,16 @@ pub enum ChangeError {
         /// The node.
         node: u64,
     },
-    /// The last voter cannot go; nothing changed.
+    /// The last voter cannot be removed; nothing changed.
     #[error("node {node:016x} is the only voter")]
     LastVoter {
         /// The node.
         node: u64,
     },
-    /// It did not happen in time. It may still happen: look at the members before asking again.
-    #[error("the change did not come to an end in time")]
+    /// The change timed out. It may still take effect, so check the membership before retrying.
+    #[error("the change timed out")]
     Timeout,
-    /// It was refused; nothing changed.
+    /// The change was rejected; nothing changed.
     #[error("{0}")]
     Refused(String),
     /// The node is stopping.
@@ -66,7 +66,7 @@ pub enum ChangeError {
     Stopped,
 }
 
-/// Makes changes. Lives on the raft thread.
+/// Performs membership changes and leadership transfers. Runs on the raft thread.
 pub(crate) struct Changes {
     raft: Raft<Types, Machine>,
     roster: Arc<Roster>,
@@ -104,7 +104,8 @@ impl Changes {
             Role::Learner => self.change(ChangeMembers::RemoveNodes(gone)).await,
             Role::Voter if self.is_only_voter() => Err(ChangeError::LastVoter { node }),
             Role::Voter if node == self.roster.node_id() => {
-                // The next leader does it, with this one no longer in a place where its going would leave a gap.
+                // Transfer leadership and let the next leader do the removal, so the cluster is not left without a
+                // leader.
                 self.hand_over(None).await?;
                 Err(ChangeError::NotLeader { leader: self.roster.leader() })
             }
@@ -121,13 +122,14 @@ impl Changes {
                 self.promote(new).await?;
                 self.remove(old).await
             }
-            // There is nobody to hand over to: the new one votes first, and then takes over.
+            // No other voter can take over, so the new node must become a voter first.
             (Some(Role::Voter), Some(Role::Learner)) if self.is_only_voter() => self.promote(new).await,
             (Some(Role::Voter), Some(Role::Learner)) if old == self.roster.node_id() => {
                 self.hand_over(None).await?;
                 Err(ChangeError::NotLeader { leader: self.roster.leader() })
             }
-            // In one step: with a voter more in between, one that is lost would count, and nobody in its place.
+            // Swap in one step. An extra voter in between would raise the quorum while a lost node still counts towards
+            // it.
             (Some(Role::Voter), Some(Role::Learner)) => {
                 let steps = [ChangeMembers::AddVoterIds([new].into()), ChangeMembers::RemoveVoters([old].into())];
                 self.change(ChangeMembers::Batch(steps.into())).await
@@ -143,7 +145,7 @@ impl Changes {
         }
     }
 
-    /// Replaces the state of a node that is alone. No member is added meanwhile.
+    /// Replaces the state of a single-node cluster. No member can be added meanwhile.
     pub(crate) async fn restore(&self, file: PathBuf, index: u64) -> Result<(), ChangeError> {
         let _turn = self.turn.lock().await;
         let restored = restore(&self.raft, self.roster.node_id(), file, index).await;
@@ -151,7 +153,7 @@ impl Changes {
         restored.map_err(|error| ChangeError::Refused(error.to_string()))
     }
 
-    /// Finishes a change that a leader before left half done.
+    /// Completes a joint consensus change that a previous leader left unfinished.
     pub(crate) async fn settle(&self) -> Result<(), ChangeError> {
         let joint = {
             let metrics = self.raft.server_metrics();
@@ -161,12 +163,12 @@ impl Changes {
         if joint { self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await } else { Ok(()) }
     }
 
-    /// Lets `to` lead, or whoever is the readiest: somebody asked for it, or this node ends. If nobody can but one that lacks
-    /// too much, it is given a moment to catch up.
+    /// Transfers leadership to `to`, or to the most eligible voter, on request or at shutdown. If the only eligible
+    /// voters lag too far, waits briefly for one to catch up.
     pub(crate) async fn hand_over(&self, to: Option<u64>) -> Result<(), ChangeError> {
         let least = match self.roster.candidacy() {
             Candidacy::Barred | Candidacy::Reluctant => Candidacy::Reluctant,
-            // Whoever is less ready than this node would give it back.
+            // A less eligible node would transfer leadership back.
             Candidacy::Willing => Candidacy::Willing,
         };
         let (until, mut metrics) = (Instant::now() + TAKE_OVER_MAX, self.raft.metrics());
@@ -174,7 +176,7 @@ impl Changes {
             if to.is_some() || Instant::now() >= until || !self.has_heir(least, u64::MAX).await? {
                 return Err(ChangeError::Timeout);
             }
-            // Looked at once more when the time is up.
+            // On timeout, the loop makes one more attempt.
             if let Ok(changed) = timeout_at(until, metrics.changed()).await {
                 changed.map_err(|_| ChangeError::Stopped)?;
             }
@@ -182,7 +184,7 @@ impl Changes {
         Ok(())
     }
 
-    /// How ready somebody has to be to relieve this node; `None` if it wants to lead.
+    /// Returns the minimum candidacy required of a successor, or `None` if this node is willing to lead.
     fn relief(&self) -> Option<Candidacy> {
         match self.roster.candidacy() {
             Candidacy::Barred => Some(Candidacy::Reluctant),
@@ -191,7 +193,7 @@ impl Changes {
         }
     }
 
-    /// Whether there seems to be somebody to relieve this node.
+    /// Returns whether this node should step aside and a suitable successor appears to exist.
     pub(crate) async fn has_relief(&self) -> Result<bool, ChangeError> {
         match self.relief() {
             Some(least) => self.has_heir(least, LAG_MAX).await,
@@ -199,13 +201,14 @@ impl Changes {
         }
     }
 
-    /// Lets somebody lead who is readier to than this node, unless it wants to lead again.
+    /// Transfers leadership to a more eligible node, unless this node has become willing again.
     pub(crate) async fn step_aside(&self) -> Result<(), ChangeError> {
         let Some(least) = self.relief() else { return Ok(()) };
         if self.hand_over_to(None, least).await? { Ok(()) } else { Err(ChangeError::Timeout) }
     }
 
-    /// Returns whether this node leads no more; `false` if there was nobody to ask.
+    /// Attempts a transfer. Returns whether this node is no longer the leader; `false` if there was no suitable
+    /// candidate.
     async fn hand_over_to(&self, to: Option<u64>, least: Candidacy) -> Result<bool, ChangeError> {
         if to == Some(self.roster.node_id()) && self.roster.leads() {
             return Ok(true);
@@ -216,7 +219,8 @@ impl Changes {
         let turns = [Candidacy::Willing, Candidacy::Reluctant].into_iter().filter(|turn| *turn >= least);
         let turns: Vec<_> = turns.flat_map(|turn| candidates.iter().map(move |candidate| (turn, *candidate))).collect();
         for (turn, candidate) in turns {
-            // WHY: the library's leader takes nothing more once it has asked somebody to take over, whatever comes of it.
+            // Check first: an openraft leader accepts no more writes once it has started a transfer, whatever the
+            // result.
             if self.candidacy(candidate).await != Some(turn) {
                 continue;
             }
@@ -239,7 +243,8 @@ impl Changes {
         }
     }
 
-    /// Whether somebody is heard who would lead and lacks `lag_max` entries at the most. Whoever does not answer just now may.
+    /// Returns whether a recently responsive voter is eligible and lags by at most `lag_max` entries. A voter that does
+    /// not respond to the query counts as eligible.
     async fn has_heir(&self, least: Candidacy, lag_max: u64) -> Result<bool, ChangeError> {
         for node in self.candidates(None, lag_max)? {
             if self.candidacy(node).await.is_none_or(|candidacy| candidacy >= least) {
@@ -253,30 +258,31 @@ impl Changes {
         self.raft.server_metrics().borrow_watched().vote
     }
 
-    /// Ends the leadership of `vote`, which `candidate` agreed to take over and did not: the library's leader would do nothing
-    /// more for ever. It leads no more once it voted for another, and then may stand itself. Returns that this node leads no
-    /// more if the candidate did take over.
+    /// Ends the leadership of `vote` after `candidate` agreed to take over but did not.
+    ///
+    /// The openraft leader would otherwise stay blocked forever. Voting for another node ends its leadership, after
+    /// which it may campaign again. Returns `Ok(true)` if the candidate did take over.
     async fn stand_down(&self, vote: Vote, candidate: u64) -> Result<bool, ChangeError> {
-        // Where this node's disk was in the way, another may lead that it knows nothing of. WHY: asked for a vote after that,
-        // it would give it, and end that one's leadership. This question stands behind all that came before.
+        // If this node's disk was stalled, there may be a new leader that it has not seen yet. It would grant the vote
+        // request below and so depose that leader. This query is processed after all earlier messages.
         let now = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|_| ChangeError::Stopped)?;
         if now != vote {
             return Ok(true);
         }
         let request = VoteRequest {
-            // For the one that was to have it: should it stand after all, it has this vote.
+            // Vote for the intended successor, so that it has this vote if it campaigns after all.
             vote: Vote::new(vote.leader_id.term + 1, candidate),
             last_log_id: self.raft.data_metrics().borrow_watched().last_log,
             leadership_transfer: true,
         };
         let voted = self.raft.vote(request).await.map_err(|_| ChangeError::Stopped)?;
         if voted.vote.committed && voted.vote != vote {
-            return Ok(true); // it had to wait for this node's disk to say so
+            return Ok(true); // the new leader's message was waiting for this node's disk
         }
         tracing::warn!(
             node = format!("{candidate:016x}"),
             stood_down = voted.vote_granted,
-            "it was to lead, and does not"
+            "the target of a leadership transfer did not become the leader"
         );
         if self.roster.candidacy() != Candidacy::Barred {
             self.raft.trigger().elect(true).await.map_err(|_| ChangeError::Stopped)?;
@@ -284,14 +290,14 @@ impl Changes {
         Err(ChangeError::Timeout)
     }
 
-    /// How ready `node` is to take over, if it answers.
+    /// Queries the candidacy of `node`. Returns `None` if it does not respond.
     pub(crate) async fn candidacy(&self, node: u64) -> Option<Candidacy> {
-        // Not behind the log: who has much to send may have to hand over all the same.
+        // Use the heartbeat lane: a leader with a large replication backlog may still have to transfer leadership.
         let link = self.board.link(node, Lane::Beat, None)?;
         Candidacy::decode(&link.call(Kind::Stands, Vec::new(), TAKE_OVER_MAX).await.ok()?)
     }
 
-    /// Whom to ask to take over, the one that has most first: `to`, or those that lack `lag_max` entries at the most.
+    /// Returns the transfer targets, most up to date first: `to`, or the voters that lag by at most `lag_max` entries.
     fn candidates(&self, to: Option<u64>, lag_max: u64) -> Result<Vec<u64>, ChangeError> {
         if !self.roster.leads() {
             return Err(ChangeError::NotLeader { leader: self.roster.leader() });
@@ -328,7 +334,7 @@ impl Changes {
             let _turn = self.turn.lock().await;
             let _change = self.roster.change();
             loop {
-                // What a removed voter leaves behind must not stay as a learner.
+                // A removed voter must not be retained as a learner.
                 match self.raft.change_membership(change.clone(), false).await {
                     Ok(_) => return Ok(()),
                     Err(error) => self.wait_or_fail(error).await?,
@@ -340,7 +346,7 @@ impl Changes {
         changed
     }
 
-    /// Waits until the change before is committed, if that is all that was in the way.
+    /// Waits for the previous change to commit if that caused `error`; otherwise returns the error.
     async fn wait_or_fail(&self, error: RaftError<Types, ClientWriteError<Types>>) -> Result<(), ChangeError> {
         match error {
             RaftError::Fatal(_) => Err(ChangeError::Stopped),
@@ -363,7 +369,7 @@ impl Changes {
     }
 }
 
-/// Who takes part, as `raft` knows it.
+/// Returns the members as known to `raft`.
 pub(crate) fn members(raft: &Raft<Types, Machine>) -> Vec<Member> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();

@@ -1,5 +1,5 @@
-//! Whether this node's state is what the leader's is. Each second a follower tells the leader what its state added up to
-//! after the last entries; a node whose state differs must not go on.
+//! Detects state divergence. Every second a follower sends the leader its state sums after the most recent entries, and
+//! stops if they differ from the leader's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::link::message::{Lane, decode_differs, encode_sums};
 use crate::observer::Observer;
 use crate::roster::Roster;
 
-/// Between two comparisons.
+/// Interval between comparisons.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Compares for as long as the node lives.
+/// Compares state sums with the leader until the node stops.
 pub(crate) async fn compare(
     board: Arc<Board>,
     roster: Arc<Roster>,
@@ -41,7 +41,7 @@ pub(crate) async fn compare(
             Some(Some(index)) => {
                 let message = format!(
                     "after log entry {index} the state of this node differs from that of the leader, node {leader:016x}: \
-                     remove this node from the cluster, and let it join anew with an empty data folder"
+                     remove this node from the cluster, and rejoin it with an empty data directory"
                 );
                 observer.failed(&message);
                 return;

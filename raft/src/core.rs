@@ -1,4 +1,4 @@
-//! The thread on which consensus lives, with a runtime of its own, so that no load of requests can delay a heartbeat.
+//! The raft thread. It has its own runtime so that request load cannot delay heartbeats.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -33,19 +33,19 @@ use crate::transfer::{self, Outgoing, Receiver};
 use crate::transit::Transit;
 use crate::types::Types;
 
-/// Between two attempts to hand over, when nobody can take it.
+/// Delay between leadership transfer attempts when there is no successor.
 const NOBODY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Between two attempts to make room on a full disk.
+/// Delay between attempts to free space on a full disk.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the library may take to stop.
+/// Timeout for openraft to shut down.
 const STOP_MAX: Duration = Duration::from_secs(5);
 
-/// How often the log is looked at for what is old, in the time after which it is.
+/// Number of checks for expired entries per `age_max` period.
 const LOOKS_PER_AGE: u32 = 24;
 
-/// What the thread works with.
+/// The state owned by the raft thread.
 pub(crate) struct Core {
     pub(crate) node_id: u64,
     pub(crate) address: String,
@@ -64,7 +64,7 @@ pub(crate) struct Core {
     pub(crate) transit: Arc<Transit>,
 }
 
-/// What others may use of it.
+/// Handles to the started raft thread.
 pub(crate) struct Started {
     pub(crate) raft: Raft<Types, Machine>,
     pub(crate) runtime: Handle,
@@ -72,11 +72,11 @@ pub(crate) struct Started {
     pub(crate) changes: Arc<Changes>,
 }
 
-/// Who waits for the start.
+/// The channel that receives the result of startup.
 pub(crate) type Ready = mpsc::Sender<Result<Started, StartError>>;
 
 impl Core {
-    /// The thread's body.
+    /// Runs the thread.
     pub(crate) fn run(self, ready: &Ready, stopping: oneshot::Receiver<Stop>) {
         match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(self.live(ready, stopping)),
@@ -140,14 +140,14 @@ impl Core {
             let landed_or_never = async {
                 tokio::select! {
                     () = landing => {}
-                    // Nobody knows whether there will ever be space.
+                    // Disk space may never become available.
                     _ = starving.wait_for(|starving| *starving) => {}
                 }
             };
             if alone.is_alone() {
                 landed_or_never.await;
             } else {
-                // Without a majority nothing lands, however long one waits.
+                // Without a quorum, in-flight writes never complete.
                 drop(timeout(LANDING_MAX, landed_or_never).await);
                 proposing.abort();
                 drop(handing_over.hand_over(None).await);
@@ -189,7 +189,7 @@ impl Core {
             let voters: Vec<u64> = raft.voter_ids().collect();
             if voters != [self.node_id] {
                 let is_member = voters.contains(&self.node_id) || raft.learner_ids().any(|id| id == self.node_id);
-                // A node that joins may find a log in which it does not occur yet, or no more.
+                // A joining node may have a log whose membership does not include it yet, or no longer does.
                 return if is_member || self.fresh != Fresh::Found {
                     Ok(())
                 } else {
@@ -197,7 +197,7 @@ impl Core {
                     Err(StartError::Apart { what })
                 };
             }
-            // Nobody else can lead: no need to wait for a silence.
+            // This is the only voter, so do not wait for the election timeout.
             raft.trigger().elect(false).await.map_err(|error| said(&error))?;
         } else {
             match self.fresh {
@@ -214,10 +214,10 @@ impl Core {
     }
 }
 
-/// Ends the library's part, if it listens: what is left of it goes with the runtime.
+/// Shuts openraft down, with a timeout. Any remaining tasks are dropped with the runtime.
 async fn end(raft: &Raft<Types, Machine>) {
     if timeout(STOP_MAX, raft.shutdown()).await.is_err() {
-        tracing::warn!("raft did not stop within {} s; the node ends without it", STOP_MAX.as_secs());
+        tracing::warn!("raft did not stop within {} s; shutting down without it", STOP_MAX.as_secs());
     }
 }
 
@@ -233,19 +233,20 @@ fn config(timing: Timing) -> Config {
         election_timeout_max: timing.election_max_ms,
         install_snapshot_timeout: 10 * 60 * 1000,
         max_payload_entries: 1024,
-        // WHY: with a full channel the core waits for whoever applies, which may lack space for days, and hears nobody. What
-        // others commit is held back before (`Commits`); a leader proposes little that is not applied.
+        // If this channel fills up, the core blocks on the applier, which may lack disk space for days, and stops
+        // responding to peers. `CommitThrottle` limits a follower's backlog, and a leader proposes only a few unapplied
+        // batches.
         state_machine_channel_size: Some(1 << 24),
-        snapshot_policy: SnapshotPolicy::Never, // by bytes, from our side
+        snapshot_policy: SnapshotPolicy::Never, // triggered by log size, in `compact`
         max_in_snapshot_log_to_keep: 0,
         enable_pre_vote: Some(true),
-        enable_elect: false,                // until it is said that it may
-        enable_leader_restore: Some(false), // whoever was away asks before it leads again
+        enable_elect: false,                // enabled by `Node::campaign`
+        enable_leader_restore: Some(false), // a restarted leader must win a new election
         ..Config::default()
     }
 }
 
-/// Hands batches to the core, in the order of the queue.
+/// Proposes batches to the openraft core in queue order.
 async fn propose(raft: Raft<Types, Machine>, coalescer: Arc<Coalescer>, observer: Arc<dyn Observer>) {
     while let Some(proposal) = coalescer.next().await {
         let (batch, answer) = proposal.into_parts();
@@ -256,14 +257,14 @@ async fn propose(raft: Raft<Types, Machine>, coalescer: Arc<Coalescer>, observer
     }
 }
 
-/// Says so when this node is no member any more: by its own log, or by the word of one that is.
+/// Reports a fatal error once this node learns of its removal, from its own log or from a member.
 async fn notice_removal(board: Arc<Board>, observer: Arc<dyn Observer>) {
     board.removed().await;
     observer.failed(REMOVED);
 }
 
-/// Makes the state durable when the log has grown or holds what is old, and for as long as it takes space that is wanted;
-/// openraft purges the log up to there.
+/// Triggers a snapshot, which makes the state durable and lets openraft purge the log, when the log is too large, holds
+/// expired entries, or the disk is full.
 async fn compact(raft: Raft<Types, Machine>, asked: Arc<Notify>, log: Log) {
     let every = log.age_max() / LOOKS_PER_AGE;
     let mut looks = tokio::time::interval_at(Instant::now() + every, every);
@@ -271,10 +272,10 @@ async fn compact(raft: Raft<Types, Machine>, asked: Arc<Notify>, log: Log) {
         tokio::select! {
             () = asked.notified() => {}
             () = log.filled() => {}
-            // WHY: the library drops what is asked while it makes a snapshot, and says nothing of it. The one that is made may
-            // have been begun before the disk was full, and let nothing go; on a full disk nothing is written that would ask.
+            // openraft silently drops triggers while it is building a snapshot. That snapshot may have started before
+            // the disk filled up and purge nothing, and a full disk has no writes that would trigger another.
             () = tokio::time::sleep(FULL_PAUSE), if log.is_full() => {}
-            // Nothing may have been written for days, and what was destroyed before shall go nevertheless.
+            // Destroyed data must leave the log even if nothing has been written for days.
             _ = looks.tick() => {
                 log.renew();
                 if log.outdated().is_none() {
@@ -288,11 +289,11 @@ async fn compact(raft: Raft<Types, Machine>, asked: Arc<Notify>, log: Log) {
     }
 }
 
-/// Finishes what a leader before left half done, whenever this node becomes the leader.
+/// Completes any unfinished membership change whenever this node becomes the leader.
 async fn finish_changes(changes: Arc<Changes>, roster: Arc<Roster>) {
     let mut leadership = roster.leadership();
     while leadership.wait_for(|now| now.leads).await.is_ok() {
-        // What cannot be finished now is finished before the next change, or by the next leader.
+        // On failure, it is completed before the next change or by the next leader.
         drop(changes.settle().await);
         if leadership.wait_for(|now| !now.leads).await.is_err() {
             return;
@@ -300,13 +301,13 @@ async fn finish_changes(changes: Arc<Changes>, roster: Arc<Roster>) {
     }
 }
 
-/// Hands leadership over whenever this node has it and does not want it, as soon as there is somebody to take it.
+/// Transfers leadership whenever this node is the leader but not willing, as soon as there is a successor.
 async fn step_aside(changes: Arc<Changes>, roster: Arc<Roster>, coalescer: Arc<Coalescer>) {
     let mut told = None;
     loop {
         roster.leads_unwillingly().await;
         let aside = match changes.has_relief().await {
-            // WHY: only now. It may be for long that there is nobody, and nobody shall wait to write for that.
+            // Pause writes only once there is a successor, since there may be none for a long time.
             Ok(true) => {
                 let _hold = coalescer.hold_landed().await;
                 changes.step_aside().await
@@ -317,14 +318,14 @@ async fn step_aside(changes: Arc<Changes>, roster: Arc<Roster>, coalescer: Arc<C
         if let Err(error) = aside {
             let (term, candidacy) = (roster.leading_term(), roster.candidacy());
             if candidacy != Candidacy::Willing && told.replace((term, candidacy)) != Some((term, candidacy)) {
-                tracing::warn!(error = %error, ?candidacy, "this node leads, should not, and no other one can take over yet");
+                tracing::warn!(error = %error, ?candidacy, "this node should give up leadership, but no other node can take over yet");
             }
             tokio::time::sleep(NOBODY_PAUSE).await;
         }
     }
 }
 
-/// Tells those who wait to write, when this node leads no more.
+/// Fails pending writes whenever this node loses leadership.
 async fn turn_away(coalescer: Arc<Coalescer>, roster: Arc<Roster>) {
     let mut leadership = roster.leadership();
     while leadership.wait_for(|now| now.leads).await.is_ok() {
@@ -333,11 +334,13 @@ async fn turn_away(coalescer: Arc<Coalescer>, roster: Arc<Roster>) {
     }
 }
 
-/// Says whether log and state can be one node's. A state that was installed as a snapshot up to the entry `installed` may
-/// be ahead of the log: the power failed before the log was told.
+/// Checks that the log and the state are consistent with each other.
+///
+/// A state installed from a snapshot up to entry `installed` may be ahead of the log, if power failed before the log
+/// was updated.
 ///
 /// # Errors
-/// They cannot.
+/// The state is ahead of the log, or lacks entries that the log has purged.
 pub(crate) fn check_together(log: &Log, applied: Option<Position>, installed: Option<u64>) -> Result<(), StartError> {
     let last = log.last().map(|last| last.index);
     let applied = applied.map(|at| at.index);

@@ -1,11 +1,11 @@
-//! Whether this node's disk lets it lead.
+//! Detects a leader whose disk is too slow.
 //!
-//! Heartbeats need no disk, and the others commit without this node. But a leader proposes nothing more, and answers nobody,
-//! before its own log has what it proposed: one disk that is slow, or hangs, would hold up all. So it is compared: a leader
-//! that lacks for long what a majority has without it lets another one lead. Where all disks are slow none is ahead, and the
-//! lead stays where it is.
+//! Heartbeats need no disk, and the followers can commit without the leader's log. But a leader neither proposes more
+//! nor responds to clients until its own log has flushed what it proposed, so one slow or hung disk would stall the
+//! cluster. A leader whose log keeps lagging behind a quorum of the others therefore transfers leadership. If all disks
+//! are slow, none is ahead and the leader stays.
 //!
-//! All of it happens on the raft thread, which never waits for the disk.
+//! This runs on the raft thread, which never blocks on the disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,41 +19,41 @@ use crate::machine::Machine;
 use crate::roster::Roster;
 use crate::types::Types;
 
-/// Between two looks.
+/// Interval between samples.
 const LOOK: Duration = Duration::from_millis(100);
-/// A flush that takes less is a fast one, whatever the others need.
+/// A flush shorter than this is fast, regardless of the other nodes.
 const SLOW: Duration = Duration::from_millis(40);
-/// How long a leader may lack, in all, what the others have. A flush that takes so long hangs.
+/// Total time that a leader's log may lag behind the others. A single flush that takes this long counts as hung.
 const LATE_MAX: Duration = Duration::from_secs(3);
-/// How long a disk counts as slow, the first time and at the most.
+/// Initial and maximum time for which a disk is considered slow.
 const TERMS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(3600));
-/// How long nobody must have led before a node with a slow disk stands: the others had their time.
+/// Time without a leader after which a node with a slow disk campaigns anyway.
 const LEADERLESS: Duration = Duration::from_secs(3);
-/// A leader that had nothing to flush for so long writes an entry of nothing. WHY: whoever wants to write may wait for the same
-/// disk with its audit. If that hangs, nothing would come that shows it.
+/// A leader that has flushed nothing for this long writes a blank entry. Writers may be blocked on the same disk by
+/// their audit records, so a hung disk would otherwise go unnoticed.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 
-/// What a look finds.
+/// One observation of the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Look {
-    /// The last flush was a fast one.
+    /// The last flush was fast.
     Fast,
-    /// A slow one is under way, and nobody else is ahead.
+    /// A slow flush is in progress, and the other nodes are not ahead.
     Even,
-    /// A slow one is under way, and a majority has without it what it is about.
+    /// A slow flush is in progress, and a quorum has committed its entries without this node.
     Late,
-    /// The last one was slow, and there is none.
+    /// The last flush was slow, and none is in progress.
     Idle,
 }
 
-/// What is known of the disk.
+/// The accumulated health of the disk.
 #[derive(Default, Debug)]
 struct Disk {
-    /// For how long it was late, less what speaks for it.
+    /// Time spent lagging, reduced by good samples.
     late: Duration,
-    /// For how long it still counts as slow.
+    /// Remaining time for which the disk is considered slow.
     left: Duration,
-    /// For how long it did the last time, less what went well since then.
+    /// Length of the last penalty, reduced by the healthy time since.
     term: Duration,
 }
 
@@ -62,19 +62,20 @@ impl Disk {
         !self.left.is_zero()
     }
 
-    /// Takes in what a look found. Whether the disk is judged otherwise now.
+    /// Records a sample. Returns whether [`Disk::is_slow`] changed.
     fn note(&mut self, look: Look) -> bool {
         let was_slow = self.is_slow();
         if was_slow {
-            // Only a leader can tell how its disk does beside the others. So it is given another try after a while; if that goes
-            // no better, after twice as long.
+            // Only a leader can compare its disk with the others, so the node becomes eligible again after the penalty.
+            // If the disk is still slow then, the penalty doubles.
             self.left = if look == Look::Late { self.term } else { self.left.saturating_sub(LOOK) };
             return !self.is_slow();
         }
         self.term = self.term.saturating_sub(LOOK);
         self.late = match look {
             Look::Late => self.late + LOOK,
-            // WHY: twice. By chance each of three like disks is the last one a third of the time, at the most.
+            // Good samples count double: each of three equal disks is the slowest at most a third of the time by
+            // chance.
             Look::Fast | Look::Even => self.late.saturating_sub(2 * LOOK),
             Look::Idle => self.late,
         };
@@ -86,12 +87,12 @@ impl Disk {
     }
 }
 
-/// Looks at the disk, and makes this node reluctant as long as it is slow.
+/// Monitors the disk and marks this node as reluctant while it is slow.
 pub(crate) async fn watch(raft: Raft<Types, Machine>, log: Log, roster: Arc<Roster>) {
     let (mut disk, mut flushes) = (Disk::default(), 0);
     let (mut quiet, mut leaderless) = (Duration::ZERO, Duration::ZERO);
     loop {
-        // A node alone has nobody to compare with, and no other reason to wake up.
+        // A single node has no peers to compare with, so it wakes up less often.
         tokio::time::sleep(if roster.is_alone() { LATE_MAX } else { LOOK }).await;
         let committed = raft.data_metrics().borrow_watched().local_committed.map(|last| last.index);
         let lacks = |index: Option<u64>| index.is_some_and(|index| !log.is_durable(index));
@@ -110,14 +111,14 @@ pub(crate) async fn watch(raft: Raft<Types, Machine>, log: Log, roster: Arc<Rost
             if disk.is_slow() {
                 tracing::warn!(
                     flush_ms,
-                    "the disk of this node is slower than those of the others: another one is to lead"
+                    "the disk of this node is slower than those of the others: transferring leadership"
                 );
             } else {
-                tracing::info!(flush_ms, "the disk of this node was slow, and is given another try: it may lead");
+                tracing::info!(flush_ms, "the slow disk penalty has expired: this node is eligible for leadership again");
             }
         }
         leaderless = if roster.leader().is_some() { Duration::ZERO } else { leaderless + LOOK };
-        // Of one that leads it counts only where the others do without it: see above.
+        // A leader's hung disk counts only if the others commit without it, which is handled above.
         let hangs = flushing && log.flush_time() >= LATE_MAX && !roster.leads() && !log.is_full();
         let is_reluctant = (disk.is_slow() || hangs) && leaderless < LEADERLESS;
         if roster.set_fitness(if is_reluctant { Candidacy::Reluctant } else { Candidacy::Willing }) {
@@ -129,7 +130,7 @@ pub(crate) async fn watch(raft: Raft<Types, Machine>, log: Log, roster: Arc<Rost
         if quiet >= QUIET_MAX && roster.leads() && !roster.is_alone() && !log.is_full() {
             quiet = Duration::ZERO;
             let raft = raft.clone();
-            // Not waited for: it may take as long as the disk hangs.
+            // Not awaited, because it blocks for as long as the disk hangs.
             drop(tokio::spawn(async move { raft.write_blank().await }));
         }
     }
@@ -139,33 +140,33 @@ pub(crate) async fn watch(raft: Raft<Types, Machine>, log: Log, roster: Arc<Rost
 mod tests {
     use super::*;
 
-    /// Takes in what many looks found, over and over, for a while; gives after how long the judgement changed.
+    /// Records `samples` in a cycle for up to `limit`, and returns the time after which the verdict changed.
     fn after(disk: &mut Disk, looks: &[Look], most: Duration) -> Option<Duration> {
         let count = u32::try_from(most.as_millis() / LOOK.as_millis()).unwrap();
         (1..=count).zip(looks.iter().cycle()).find(|(_, look)| disk.note(**look)).map(|(number, _)| number * LOOK)
     }
 
     #[test]
-    fn only_a_disk_that_is_late_most_of_the_time_is_slow() {
+    fn disk_is_slow_only_if_late_most_of_the_time() {
         let hour = Duration::from_secs(3600);
         assert_eq!(after(&mut Disk::default(), &[Look::Late], hour), Some(LATE_MAX));
-        // Seldom used, and late each time.
+        // Rarely used, and late every time.
         assert!(after(&mut Disk::default(), &[Look::Late, Look::Idle, Look::Idle], hour).is_some());
         assert!(after(&mut Disk::default(), &[[Look::Late; 9].as_slice(), &[Look::Even]].concat(), hour).is_some());
-        // All disks are slow, and each is the last one now and then.
+        // All disks are slow, and each is occasionally the slowest.
         assert_eq!(after(&mut Disk::default(), &[Look::Late, Look::Even, Look::Even], hour), None);
-        // One flush of many takes long.
+        // An occasional slow flush.
         assert_eq!(after(&mut Disk::default(), &[[Look::Late; 20].as_slice(), &[Look::Fast; 20]].concat(), hour), None);
     }
 
     #[test]
-    fn a_slow_disk_is_given_another_try_later_and_later() {
+    fn slow_disk_penalty_grows_and_resets() {
         let hour = Duration::from_secs(3600);
         let mut disk = Disk::default();
         let mut last = Duration::ZERO;
         for _ in 0..12 {
             assert_eq!(after(&mut disk, &[Look::Late], hour), Some(LATE_MAX));
-            assert_eq!(after(&mut disk, &[Look::Late], hour), None, "nobody else can lead");
+            assert_eq!(after(&mut disk, &[Look::Late], hour), None, "no other node can take over");
             let term = after(&mut disk, &[Look::Idle, Look::Even, Look::Fast], 2 * hour).unwrap();
             assert!(term > last || term == TERMS.1, "{term:?} after {last:?}");
             last = term;
@@ -173,6 +174,6 @@ mod tests {
         assert_eq!(last, TERMS.1);
         assert_eq!(after(&mut disk, &[Look::Fast], hour), None);
         after(&mut disk, &[Look::Late], hour).unwrap();
-        assert_eq!(after(&mut disk, &[Look::Idle], hour), Some(TERMS.0), "it went well for long");
+        assert_eq!(after(&mut disk, &[Look::Idle], hour), Some(TERMS.0), "the penalty resets after a long healthy period");
     }
 }

@@ -1,5 +1,5 @@
-//! The few things the log asks of a file system, as a seam: the real one, and (for tests) a simulated one that can
-//! lose power between any two writes.
+//! The file system interface of the log, with a real implementation and a simulated one for tests that can lose power
+//! between any two writes.
 
 use std::io;
 use std::path::Path;
@@ -13,27 +13,27 @@ pub mod sim;
 /// How a file is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Open {
-    /// It must be there.
+    /// The file must exist.
     Existing,
-    /// It must not be there yet; it is made, readable and writable by the owner only.
+    /// The file must not exist. It is created readable and writable by the owner only.
     New,
 }
 
-/// A folder of files, and what the log needs of it. Errors are those of the operating system.
+/// The directory operations that the log needs. Errors are those of the operating system.
 pub trait Fs: Send + Sync + 'static {
-    /// Makes `dir` and its parents, for the owner only; no error if it is there.
+    /// Creates `dir` and its parents, accessible to the owner only. Succeeds if it already exists.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Opens a file for reading and writing.
     fn open(&self, path: &Path, how: Open) -> io::Result<Arc<dyn File>>;
-    /// The names of the files in `dir`, in no order.
+    /// Returns the names of the files in `dir`, unordered.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// Gives a file another name in the same folder. Durable after [`Fs::sync_dir`].
+    /// Renames a file within its directory. Durable after [`Fs::sync_dir`].
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Takes a file's name away. Durable after [`Fs::sync_dir`].
+    /// Removes a file. Durable after [`Fs::sync_dir`].
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Bytes that an ordinary user can still write below `dir`.
+    /// Returns the bytes available to an unprivileged user under `dir`.
     fn available(&self, dir: &Path) -> io::Result<u64>;
 }
 
@@ -43,8 +43,8 @@ pub trait File: Send + Sync {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Reads up to `buffer.len()` bytes at `offset`; fewer only at the end of the file.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Writes all of `bytes` at `offset` and makes them durable, and with them everything written before. What stands behind
-    /// them in the file must be zeroes.
+    /// Writes all of `bytes` at `offset` and makes them and all earlier writes durable. The rest of the file must be
+    /// zeroes.
     fn append(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_at(offset, bytes)?;
         self.sync()

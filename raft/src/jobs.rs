@@ -1,4 +1,4 @@
-//! What the thread that changes the state is asked to do, in order; and how it waits for space without turning deaf.
+//! The job queue of the state machine thread, which stays responsive to shutdown while waiting for disk space.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,40 +12,40 @@ use tokio::sync::oneshot;
 use crate::snapshot::SnapshotData;
 use crate::types::{SnapshotMeta, Types};
 
-/// Between two attempts to apply entries on a full disk.
+/// Delay between attempts to apply entries on a full disk.
 const FULL_RETRY: Duration = Duration::from_millis(200);
 
-/// Whom to tell.
+/// The channel that receives a job's result.
 pub(crate) type Done<T> = oneshot::Sender<io::Result<T>>;
 
-/// What can be asked of the thread.
+/// A job for the state machine thread.
 pub(crate) enum Job {
     Apply(Vec<EntryResponder<Types>>, Done<()>),
-    /// What was durable in the state, when that was looked at last.
+    /// Advances the snapshot, given the most recently observed durable position of the state.
     Promise(Result<Option<Position>, StoreError>, Done<(SnapshotMeta, SnapshotData)>),
     Install(SnapshotMeta, SnapshotData, Done<()>),
     Stop(Done<()>),
 }
 
-/// The jobs of the thread.
+/// The receiving end of the job queue.
 pub(crate) struct Jobs {
     queue: Receiver<Job>,
-    /// Came while another waited for space.
+    /// Jobs received while another job was waiting.
     behind: VecDeque<Job>,
 }
 
 impl Jobs {
-    /// The jobs that come out of `queue`.
+    /// Wraps `queue`.
     pub(crate) fn new(queue: Receiver<Job>) -> Self {
         Self { queue, behind: VecDeque::new() }
     }
 
-    /// The next job; waits for it. `None` when nobody can ask for anything any more.
+    /// Blocks until the next job. Returns `None` once all senders are dropped.
     pub(crate) fn next(&mut self) -> Option<Job> {
         self.behind.pop_front().or_else(|| self.queue.recv().ok())
     }
 
-    /// Whether the thread shall end, whatever it is at.
+    /// Returns whether the thread should abandon its current job and stop.
     pub(crate) fn is_stopping(&mut self) -> bool {
         loop {
             match self.queue.try_recv() {
@@ -60,7 +60,7 @@ impl Jobs {
         }
     }
 
-    /// Lets a moment pass, after which there may be space. False if the thread shall end instead.
+    /// Waits one retry interval for disk space. Returns `false` if the thread should stop instead.
     pub(crate) fn wait_for_space(&mut self) -> bool {
         let until = Instant::now() + FULL_RETRY;
         loop {

@@ -1,12 +1,19 @@
-//! One order for all commands: openraft over a log of our own and the state database.
+//! Replication of commands: openraft on top of a custom log and the state database.
 //!
-//! Reading order: [`node`] (what everyone else uses), [`options`] and [`observer`] (what it is started with), `core` (the
-//! thread it lives on), [`submit`], `flight` and [`arrivals`] (a command on its way there and back), [`reads`] (how a read knows that it is not of the
-//! past), [`roster`], [`candidacy`] and [`change`] (who takes part and who leads), [`fs`] (the seam to the disk), [`log`] (the log),
-//! [`types`] (our words in the library's places), [`store`] and [`machine`] (log and state as the library asks for them),
-//! `jobs`, `applier` and `settler` (the threads that work on the state), [`link`] (the way to other nodes), `network` (as the
-//! library asks for it), `transfer` and `transit` (snapshots on their way), `compare` (whether states differ), `loss` (a leader
-//! that is gone), `fitness` (a leader whose disk is slow), [`survivor`] (a node that is all that is left).
+//! Suggested reading order:
+//!
+//! - [`node`]: the public handle, configured by [`options`] and [`observer`].
+//! - `core`: the raft thread.
+//! - [`submit`], `batch_handle`, [`completion`]: the path of a command and its outcome.
+//! - [`reads`]: linearizable reads.
+//! - [`roster`], [`candidacy`], [`change`]: membership and leadership.
+//! - [`fs`], [`log`]: the file system interface and the log.
+//! - [`types`], [`store`], [`machine`]: openraft's type configuration and storage traits.
+//! - `jobs`, `applier`, `checkpointer`: the threads that write the state.
+//! - [`link`], `network`: connections to other nodes and openraft's network traits.
+//! - `transfer`, `retention`: snapshot transfer.
+//! - `compare`, `leader_loss`, `disk_health`: detection of diverged state, an exited leader and a slow disk.
+//! - [`survivor`]: recovery after quorum is lost.
 
 pub mod node;
 

@@ -1,10 +1,10 @@
-//! The loss of a leader: its process is gone, and nobody needs to wait until its silence shows it.
+//! Fast failover when the leader's process exits, without waiting for the election timeout.
 //!
-//! However a process ends, the system closes its connections, and nobody listens any more where it listened. A follower that
-//! finds both asks the other voters whether they found the same, and would vote for it. If a majority says so, it stands at
-//! once, and the leader's lease does not count: whoever granted that lease knows that nobody holds it.
+//! However a process ends, the operating system closes its connections and its listening socket. A follower that
+//! observes both asks the other voters whether they observed the same and would vote for it. With a quorum it campaigns
+//! immediately, ignoring the leader's lease: the voters that granted the lease know that its holder has exited.
 //!
-//! A follower that is wrong about its leader changes nothing: those who still hear the leader say no.
+//! A mistaken follower has no effect, because voters that are still in contact with the leader reject it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,26 +27,26 @@ use crate::machine::Machine;
 use crate::roster::Roster;
 use crate::types::{LogId, Membership, Types, Vote};
 
-/// The pause before it is looked, or asked, again: a process that ends is taken apart piece by piece, and the others hear of
-/// it a moment sooner or later.
+/// Delay before probing or polling again. A process is torn down in stages, and the other nodes notice at slightly
+/// different times.
 const AGAIN_AFTER: Duration = Duration::from_millis(10);
 
-/// How long whoever would rather not lead lets the others go first.
+/// Delay before a reluctant node campaigns, so that willing nodes go first.
 const HEAD_START: Duration = Duration::from_millis(50);
 
-/// Finds out whether a leader is gone. Lives on the raft thread.
+/// Detects that the leader's process has exited. Runs on the raft thread.
 pub(crate) struct Loss {
     raft: Raft<Types, Machine>,
     board: Arc<Board>,
     roster: Arc<Roster>,
-    /// Somebody is looking.
+    /// A probe is in progress.
     looking: AtomicBool,
-    /// The leader that is gone.
+    /// The vote of the leader that has exited.
     lost: Mutex<Option<Vote>>,
 }
 
 impl Loss {
-    /// Nobody is lost.
+    /// Creates a detector with no lost leader.
     pub(crate) fn new(raft: Raft<Types, Machine>, board: Arc<Board>, roster: Arc<Roster>) -> Self {
         Self { raft, board, roster, looking: AtomicBool::new(false), lost: Mutex::default() }
     }
@@ -55,25 +55,25 @@ impl Loss {
         self.lost.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What this node votes for, and where its log ends, as of a moment ago.
+    /// Returns this node's vote and last log ID from the latest metrics.
     fn own(&self) -> (Vote, Option<LogId>) {
         let vote = self.raft.server_metrics().borrow_watched().vote;
         (vote, self.raft.data_metrics().borrow_watched().last_log)
     }
 
-    /// A link from `node` began: it is there.
+    /// Handles a new link from `node`, which shows that it is running.
     pub(crate) fn link_began(&self, node: u64) {
         self.lost().take_if(|lost| lost.leader_id.node_id == node);
     }
 
-    /// A link from `node` broke. If it leads, it may be gone.
+    /// Handles a broken link from `node`. If it is the leader, starts a probe.
     pub(crate) fn link_broke(self: &Arc<Self>, node: u64) {
         let vote = self.own().0;
         let follows = vote.committed && vote.leader_id.node_id == node && node != self.roster.node_id();
         if follows && !self.looking.swap(true, Ordering::AcqRel) {
             let loss = Arc::clone(self);
             drop(tokio::spawn(async move {
-                // When that is over, the ordinary way is as fast.
+                // After this deadline, a normal election is just as fast.
                 loss.look(vote, Instant::now() + loss.roster.silence_max()).await;
                 loss.looking.store(false, Ordering::Release);
             }));
@@ -84,14 +84,15 @@ impl Loss {
         if !self.is_gone(leader.leader_id.node_id, until).await {
             return;
         }
-        tracing::info!(node = format!("{:016x}", leader.leader_id.node_id), "the leader's process is gone");
+        tracing::info!(node = format!("{:016x}", leader.leader_id.node_id), "the leader's process has exited");
         *self.lost() = Some(leader);
         if self.roster.candidacy() == Candidacy::Reluctant {
             sleep(HEAD_START).await;
         }
         while Instant::now() < until && self.own().0 == leader && *self.lost() == Some(leader) {
             if self.roster.candidacy() != Candidacy::Barred && self.would_win(leader, until).await {
-                // As if it had been handed over: nobody holds this node, or those who vote for it, to the lease.
+                // Simulate a leadership transfer, so that neither this node nor its voters wait for the lease to
+                // expire.
                 let request = TransferLeaderRequest::new(leader, self.roster.node_id(), None);
                 drop(self.raft.handle_transfer_leader(request).await);
                 return;
@@ -100,8 +101,8 @@ impl Loss {
         }
     }
 
-    /// Whether the process of `node` ended: none of its links is left, and nobody listens at its address. A node that does
-    /// not answer is none that is gone.
+    /// Returns whether the process of `node` has exited: all its links are closed and its address refuses connections.
+    /// A node that merely does not respond does not count.
     async fn is_gone(&self, node: u64, until: Instant) -> bool {
         while let Some(address) = self.board.address(node, None) {
             match timeout_at(until, self.board.dialer().dial(node, &address)).await {
@@ -115,7 +116,7 @@ impl Loss {
         false
     }
 
-    /// Whether a majority would vote for this node, since it has lost `leader`, too.
+    /// Returns whether a quorum has also lost `leader` and would vote for this node.
     async fn would_win(&self, leader: Vote, until: Instant) -> bool {
         let own = self.roster.node_id();
         let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
@@ -127,7 +128,7 @@ impl Loss {
         };
         let others = membership.voter_ids().filter(|node| *node != own && *node != leader.leader_id.node_id);
         let ask = |node| {
-            // On the lane on which it will ask for votes: the link is then there.
+            // Use the lane that will carry the vote requests, so the link is already open.
             let link = self.board.link(node, Lane::Log, None);
             let body = encode_vote(&request);
             async move {
@@ -146,8 +147,7 @@ impl Loss {
         false
     }
 
-    /// What this node says to somebody who lost the leader and wants to know whether it would win; `None` if this node did
-    /// not lose its own.
+    /// Responds to the pre-vote of a node that lost the leader. Returns `None` if this node has not lost its leader.
     pub(crate) fn judge(&self, request: &VoteRequest<Types>) -> Option<VoteResponse<Types>> {
         let (vote, last) = self.own();
         let lost = request.leadership_transfer && *self.lost() == Some(vote);
@@ -155,7 +155,7 @@ impl Loss {
     }
 }
 
-/// Whether `nodes` are a majority of the voters; of the old and the new ones, while these change.
+/// Returns whether `nodes` are a majority of the voters, in both configurations during joint consensus.
 fn is_majority(membership: &Membership, nodes: &BTreeSet<u64>) -> bool {
     membership.get_joint_config().iter().all(|voters| voters.intersection(nodes).count() > voters.len() / 2)
 }

@@ -1,4 +1,4 @@
-//! The state database as openraft asks for it. The work is done by the thread `sm-writer`.
+//! openraft's state machine traits for the state database. The work runs on the `sm-writer` thread.
 
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -16,10 +16,10 @@ use crate::types::{LogId, SnapshotMeta, StoredMembership, Types};
 
 pub(crate) type MachineSnapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
 
-/// Bytes of entries that are applied in one step, unless one has more.
+/// Maximum bytes of entries applied in one step, unless a single entry is larger.
 const APPLIED_BYTES_MAX: usize = 8 << 20;
 
-/// A handle of the state machine. Clones are the same machine.
+/// A handle to the state machine. Clones share the state machine.
 #[derive(Clone)]
 pub struct Machine {
     jobs: mpsc::Sender<Job>,
@@ -27,7 +27,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The machine whose thread takes `jobs`.
+    /// Creates a handle that sends its work to `jobs`.
     pub(crate) fn new(jobs: mpsc::Sender<Job>, standing: Arc<Standing>) -> Self {
         Self { jobs, standing }
     }
@@ -85,11 +85,11 @@ impl RaftStateMachine<Types> for Machine {
 impl RaftSnapshotBuilder<Types> for Machine {
     type SnapshotData = SnapshotData;
 
-    // A snapshot here is a promise about the database as it is: durable up to the position it names. No file is made
-    // before a follower needs one.
+    // A snapshot here is only a guarantee that the live database is durable up to a position. No file is created until
+    // a follower needs one.
     async fn build_snapshot(&mut self) -> io::Result<MachineSnapshot> {
         let store = self.standing.store();
-        // The disk takes its time, and the thread that applies has other things to do.
+        // Syncing is slow, so do it off the state machine thread.
         let durable = spawn_blocking(move || store.make_durable()).await.map_err(io::Error::other)?;
         let (meta, snapshot) = self.ask(|done| Job::Promise(durable, done)).await?;
         Ok(Snapshot { meta, snapshot })

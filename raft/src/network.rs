@@ -1,4 +1,4 @@
-//! The way to other nodes, as openraft asks for it.
+//! openraft's network traits, implemented on links.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -29,23 +29,23 @@ use crate::types::{LogId, Types, Vote};
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
 
-/// How long an append may stay unanswered: a follower's disk may be slow.
+/// Timeout for an append. It is long because a follower's disk may be slow.
 const APPEND_MAX: Duration = Duration::from_secs(10);
-/// How long a heartbeat is remembered; the library gives up on it before.
+/// Timeout for a heartbeat on the link. openraft gives up on it sooner.
 const BEAT_MAX: Duration = Duration::from_secs(5);
-/// Appends that may be on their way to one node.
+/// Maximum number of in-flight appends per node.
 const APPENDS_MAX: usize = 64;
-/// Bytes of appends that may be on their way to one node, unless a single one has more.
+/// Maximum bytes of in-flight appends per node, unless a single append is larger.
 const APPENDS_BYTES_MAX: usize = 8 << 20;
 
-/// Makes clients for other nodes.
+/// Creates clients for other nodes.
 pub(crate) struct Network {
     pub(crate) board: Arc<Board>,
     pub(crate) roster: Arc<Roster>,
     pub(crate) outgoing: Arc<Outgoing>,
 }
 
-/// What is said to one node, on one lane.
+/// An RPC client for one node and lane.
 pub(crate) struct Client {
     board: Arc<Board>,
     roster: Arc<Roster>,
@@ -53,7 +53,7 @@ pub(crate) struct Client {
     node: u64,
     address: String,
     lane: Lane,
-    /// The snapshot that could not be sent to its end: the next attempt goes on with it.
+    /// The snapshot of an interrupted transfer, retained so that the next attempt can resume it.
     unsent: Option<Arc<SnapshotFile>>,
 }
 
@@ -84,7 +84,7 @@ impl RaftNetworkFactory<Types> for Network {
 impl Client {
     fn link(&self) -> Result<Link, CallError> {
         let link = self.board.link(self.node, self.lane, Some(&self.address));
-        link.ok_or_else(|| CallError::Unreachable("it was removed".to_owned()))
+        link.ok_or_else(|| CallError::Unreachable("the peer was removed".to_owned()))
     }
 
     async fn ask<T>(
@@ -95,7 +95,7 @@ impl Client {
         decode: impl FnOnce(&[u8]) -> Option<T>,
     ) -> Result<T, RPCError<Types>> {
         let answer = self.link().map_err(failed)?.call(kind, body, patience).await.map_err(failed)?;
-        decode(&answer).ok_or_else(|| RPCError::Network(NetworkError::from_string("an answer that is none")))
+        decode(&answer).ok_or_else(|| RPCError::Network(NetworkError::from_string("invalid response")))
     }
 }
 
@@ -164,11 +164,11 @@ impl RaftNetworkV2<Types> for Client {
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let SnapshotData::Live(store) = snapshot.snapshot else {
-            return Err(Unreachable::from_string("only a running state is sent").into());
+            return Err(Unreachable::from_string("only a snapshot of the live database can be sent").into());
         };
         let unreachable = |why: &dyn std::fmt::Display| StreamingError::from(Unreachable::from_string(why));
         let Some(address) = self.board.address(self.node, Some(&self.address)) else {
-            return Err(unreachable(&"it was removed"));
+            return Err(unreachable(&"the peer was removed"));
         };
         let index = snapshot.meta.last_log_id.map_or(0, |last| last.index);
         let sending = async {
@@ -194,7 +194,7 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let response =
             self.ask(Kind::Transfer, encode_transfer(&request), option.soft_ttl(), decode_transferred).await?;
-        response.ok_or_else(|| Unreachable::from_string("it does not stand for election").into())
+        response.ok_or_else(|| Unreachable::from_string("the peer declines to campaign").into())
     }
 
     fn backoff(&self) -> Option<Backoff> {
@@ -211,8 +211,8 @@ fn failed(error: CallError) -> RPCError<Types> {
     }
 }
 
-/// Notes what a node acknowledges, and turns away one that lacks what it acknowledged before: the library takes it for
-/// granted that there is none.
+/// Records a node's acknowledgement, and fails if the node lacks entries that it acknowledged earlier. openraft assumes
+/// that this never happens.
 fn check_word(
     board: &Board,
     node: u64,
@@ -228,7 +228,7 @@ fn check_word(
         Appended::Conflict => {
             let went_back = prev.is_some_and(|entry| board.went_back(node, vote, entry));
             return if went_back {
-                Err(Unreachable::from_string("it lacks entries that it had acknowledged").into())
+                Err(Unreachable::from_string("the peer lacks entries that it had acknowledged").into())
             } else {
                 Ok(())
             };
@@ -240,7 +240,7 @@ fn check_word(
     Ok(())
 }
 
-/// Appends on their way to one node: as many as may be, answered in order.
+/// A pipeline of appends to one node. Responses are yielded in order.
 struct Pipe<S> {
     board: Arc<Board>,
     roster: Arc<Roster>,
@@ -262,7 +262,7 @@ struct UnderWay {
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipe<S> {
-    /// Sends what there is to send.
+    /// Sends the available requests, up to the in-flight limits.
     fn send(&mut self, context: &mut Context<'_>) {
         while self.under_way.len() < APPENDS_MAX
             && (self.bytes < APPENDS_BYTES_MAX)
@@ -311,10 +311,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipe<S> {
             Ok(Some(Appended::HigherVote(vote))) => Ok(Err(StreamAppendError::HigherVote(vote))),
             Ok(Some(Appended::Conflict)) if let Some(prev) = first.prev => Ok(Err(StreamAppendError::Conflict(prev))),
             Ok(Some(Appended::Conflict) | None) => {
-                Err(RPCError::Network(NetworkError::from_string("an answer that is none")))
+                Err(RPCError::Network(NetworkError::from_string("invalid response")))
             }
         };
-        // After an error the library begins anew, with what it then knows.
+        // After an error, openraft starts a new stream from its updated state.
         self.over = !matches!(result, Ok(Ok(_)));
         Poll::Ready(Some(result))
     }

@@ -1,4 +1,4 @@
-//! A node: its log, its state and the consensus between nodes, behind one handle that any thread may use.
+//! A Raft node: the log, the state machine and consensus behind one thread-safe handle.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -41,18 +41,18 @@ use crate::submit::{Coalescer, Submission, SubmitError};
 use crate::transit::Transit;
 use crate::types::Types;
 
-/// How a node stands. Everything is as of a moment ago.
+/// The status of a node. Values may be slightly out of date.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// This node.
+    /// This node's ID.
     pub node_id: u64,
-    /// The term it is in.
+    /// The current term.
     pub term: u64,
-    /// The node that leads, if one is known.
+    /// The current leader, if known.
     pub leader: Option<u64>,
-    /// Who votes.
+    /// The IDs of the voters.
     pub voters: Vec<u64>,
-    /// Who takes part.
+    /// All members.
     pub members: Vec<Member>,
     /// Index of the last entry in the log.
     pub last_log_index: Option<u64>,
@@ -62,15 +62,15 @@ pub struct Status {
     pub applied: Option<u64>,
     /// The last entry that is durable in the state itself.
     pub durable: Option<u64>,
-    /// The last entry that the log let go.
+    /// The last purged entry.
     pub purged: Option<u64>,
     /// Bytes of the log on disk.
     pub log_bytes: u64,
-    /// How long the log's last flush took; the present one, if that has taken longer already.
+    /// The duration of the last log flush, or of the current one if that is already longer.
     pub flush_time: Duration,
-    /// Commands that wait to be proposed.
+    /// The number of commands waiting to be proposed.
     pub waiting: usize,
-    /// Whether new commands are refused because the disk is full.
+    /// Whether new commands are rejected because the disk is full.
     pub disk_full: bool,
     /// How many times the log was opened.
     pub incarnation: u64,
@@ -93,13 +93,13 @@ pub struct Node {
     host: Arc<Host>,
 }
 
-/// How long another node may take to answer a greeting.
+/// Timeout for another node to respond to a ping.
 const GREETING_MAX: Duration = Duration::from_secs(1);
 
-/// How long the members have to say how ready they are to lead, where people ask.
+/// Timeout for members to report their candidacy for an operator's request.
 const SAYING_MAX: Duration = Duration::from_millis(500);
 
-/// A clean stop, and whom to tell.
+/// A request for a clean shutdown, carrying the channel for its result.
 pub(crate) type Stop = oneshot::Sender<io::Result<()>>;
 
 impl fmt::Debug for Node {
@@ -109,12 +109,14 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Starts a node on `store` and returns once its state is as it was before: everything known to be committed is applied;
-    /// a node that is the only voter leads. With others it is barred from leading until [`Node::campaign`] says otherwise: only
-    /// its caller knows whether it can answer anybody. Blocks.
+    /// Starts a node on `store`. Blocks until all entries known to be committed are applied and, if the node is the
+    /// only voter, until it is the leader.
+    ///
+    /// In a larger cluster the node is barred from leadership until [`Node::campaign`] is called, because only the
+    /// caller knows whether it can serve requests.
     ///
     /// # Errors
-    /// [`StartError`]: nothing runs then.
+    /// [`StartError`]; nothing is left running.
     pub fn start(options: Options, store: Store, observer: Arc<dyn Observer>) -> Result<Self, StartError> {
         let fatal = Arc::clone(&observer);
         let ground = Ground {
@@ -192,7 +194,7 @@ impl Node {
                 threads.into_iter().for_each(|thread| drop(thread.join()));
                 return Err(match failed {
                     Ok(Err(error)) => error,
-                    _ => StartError::Raft("its thread ended".to_owned()),
+                    _ => StartError::Raft("the raft thread exited".to_owned()),
                 });
             }
         };
@@ -215,25 +217,26 @@ impl Node {
         })
     }
 
-    /// Puts `command` at the end of the queue. Commands that one thread enqueues stand in the log in that order; those
-    /// of several threads, too, if they enqueue under one lock. Never blocks.
+    /// Appends `command` to the queue without blocking. Commands enqueued by one thread, or by several under one lock,
+    /// enter the log in that order.
     ///
     /// # Errors
-    /// [`SubmitError`]: the command is not in the queue, and nothing will come of it.
+    /// [`SubmitError`]: the command was not queued and has no effect.
     pub fn enqueue(&self, command: Command) -> Result<Submission, SubmitError> {
         self.coalescer.enqueue(command, None, None)
     }
 
-    /// The size of the largest command that the log takes, by [`Command::size_hint`].
+    /// Returns the maximum size of a command, as measured by [`Command::size_hint`].
     pub fn command_bytes_max(&self) -> usize {
         self.coalescer.command_bytes_max
     }
 
-    /// As [`Node::enqueue`]. The outcome comes through `arrivals`, together with those of the same batch. `leaves` is what the
-    /// state adds up to after the command: a state that turns out to be another one stops the node, before the others follow.
+    /// Like [`Node::enqueue`], but delivers the outcome through `completions` together with the rest of its batch.
+    ///
+    /// `expected_sum` is the state sum after the command. A mismatch stops this node before the others follow it.
     ///
     /// # Errors
-    /// [`SubmitError`]: the command is not in the queue, and nothing will come of it.
+    /// [`SubmitError`]: the command was not queued and has no effect.
     pub fn enqueue_for(
         &self,
         arrivals: &Arrivals,
@@ -243,25 +246,26 @@ impl Node {
         self.coalescer.enqueue(command, Some(leaves), Some(arrivals))
     }
 
-    /// Enqueues `command` and waits for what becomes of it, on whatever runtime it is awaited.
+    /// Enqueues `command` and returns a future for its outcome, which may be awaited on any runtime.
     ///
     /// # Errors
-    /// [`SubmitError`]; each variant says whether something may have changed.
+    /// [`SubmitError`]; each variant documents whether the command may have taken effect.
     pub fn submit(&self, command: Command) -> impl Future<Output = Result<Outcome, SubmitError>> + Send + 'static {
         let enqueued = self.enqueue(command);
         async move { enqueued?.await }
     }
 
-    /// The number that the members know this node by.
+    /// Returns this node's ID.
     pub fn id(&self) -> u64 {
         self.node_id
     }
 
-    /// How the node stands. Cheap; never waits.
+    /// Returns the node's status. Cheap and non-blocking.
     pub fn status(&self) -> Status {
-        // WHY: before the borrow below. A second one on the same thread waits for a writer that waits for the first.
+        // Do this before the borrow below: a second borrow on the same thread deadlocks with a writer waiting for the
+        // first.
         let members = members(&self.raft);
-        // Not the one that the library names: that is whom this node voted for last, whatever became of it.
+        // Do not use openraft's leader, which is just the node last voted for, even if it is no longer reachable.
         let leader = self.roster.leader();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -285,8 +289,8 @@ impl Node {
         }
     }
 
-    /// The commands of those entries of `range` that the log still holds, each entry with its position. For records
-    /// that a crash kept from being made.
+    /// Returns the position and commands of each entry in `range` that is still in the log. Used to recreate records
+    /// that were not written because of a crash.
     ///
     /// # Errors
     /// The log cannot be read, or holds commands of a newer version.
@@ -302,27 +306,27 @@ impl Node {
         Ok(found)
     }
 
-    /// Takes an inbound connection whose peer was authenticated as `peer`, and serves it until it closes. A peer that is not
-    /// a member is turned away, unless this node does not know any members yet.
+    /// Serves an inbound connection, authenticated as `peer`, until it closes. A peer that is not a member is rejected,
+    /// unless this node knows no members yet.
     pub fn accept(&self, peer: u64, connection: Box<dyn Connection>) {
         let host = Arc::clone(&self.host);
         self.spawn(async move { host.accept(peer, connection) });
     }
 
-    /// As [`Node::accept`], for a peer that was removed, as the state says: it is told so, and stops, once no membership
-    /// needs it any more.
+    /// Like [`Node::accept`], for a peer that the state machine records as removed. Once no membership needs the peer,
+    /// it is notified of its removal and stops.
     pub fn turn_away(&self, peer: u64, connection: Box<dyn Connection>) {
         let host = Arc::clone(&self.host);
         self.spawn(async move { host.turn_away(peer, connection) });
     }
 
-    /// Runs a future on the raft thread's runtime: a listener for other nodes, say. It must not block.
+    /// Spawns a future, such as a listener for other nodes, on the raft thread's runtime. It must not block.
     pub fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
         drop(self.runtime.spawn(future));
     }
 
-    /// Adds `node` at `address` as a member that gets everything and counts for nothing. Returns when that is committed, not
-    /// when the node has caught up. Nothing happens if it is one already.
+    /// Adds `node` at `address` as a learner. Returns when the change is committed, not when the node has caught up.
+    /// Does nothing if it is already a member.
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -339,8 +343,8 @@ impl Node {
         self.change(|changes| async move { changes.promote(node).await }).await
     }
 
-    /// Removes `node` and closes its links. Its id must never be used again. Nothing happens if it is not a member. A leader
-    /// that is to remove itself hands over first and says who leads.
+    /// Removes `node` and closes its links. Its ID must never be reused. Does nothing if it is not a member. A leader
+    /// asked to remove itself transfers leadership and returns [`ChangeError::NotLeader`] with the new leader.
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -348,8 +352,8 @@ impl Node {
         self.change(|changes| async move { changes.remove(node).await }).await
     }
 
-    /// Gives the vote of `old` to the learner `new`, in one step, and removes `old`: as [`Node::promote`] and [`Node::remove`]
-    /// together, with no moment in which both vote.
+    /// Replaces the voter `old` with the learner `new`. This combines [`Node::promote`] and [`Node::remove`] in one
+    /// step, so the two are never voters at the same time.
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -357,7 +361,7 @@ impl Node {
         self.change(|changes| async move { changes.replace(old, new).await }).await
     }
 
-    /// Notes that the member `node` is now reached at `address`.
+    /// Changes the address of the member `node`.
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -366,8 +370,8 @@ impl Node {
         self.change(|changes| async move { changes.readdress(node, address).await }).await
     }
 
-    /// Hands leadership to `to`, or to the readiest of the voters, and of those to the one that has most: somebody asked for
-    /// it, or this node ends. A node that is willing hands over only to one that is, too. Returns when another leads.
+    /// Transfers leadership to `to`, or else to the most up-to-date of the most eligible voters. Used on request and at
+    /// shutdown. A willing node transfers only to another willing node. Returns once another node is the leader.
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -380,11 +384,12 @@ impl Node {
         self.change(handing_over).await
     }
 
-    /// Replaces the whole state of a node that is the only member by the closed database `file`, which is taken from a folder on
-    /// the state's file system. The log continues after `index`, which must lie beyond its end. Returns when the node leads again.
+    /// Replaces the whole state of a single-node cluster with the closed database `file`, which is moved and must be on
+    /// the same file system as the state. The log continues after `index`, which must be beyond its end. Returns once
+    /// the node is the leader again.
     ///
     /// # Errors
-    /// [`ChangeError`]. The state was replaced nevertheless if [`Store::installed`] is `index`.
+    /// [`ChangeError`]. The state was replaced despite the error if [`Store::installed`] is `index`.
     pub async fn restore(&self, file: PathBuf, index: u64) -> Result<(), ChangeError> {
         let coalescer = Arc::clone(&self.coalescer);
         let restoring = |changes: Arc<Changes>| async move {
@@ -394,15 +399,15 @@ impl Node {
         self.change(restoring).await
     }
 
-    /// Whether the disk has `bytes` free beside the reserve that writes need.
+    /// Returns whether the disk has `bytes` free in addition to the reserve for writes.
     ///
     /// # Errors
-    /// The file system does not say.
+    /// The free space cannot be queried.
     pub fn has_room(&self, bytes: u64) -> io::Result<bool> {
         self.log.has_room(bytes)
     }
 
-    /// Runs a change on the raft thread, where its timers are.
+    /// Runs a change on the raft thread, whose runtime drives its timers.
     async fn change<F>(&self, change: impl FnOnce(Arc<Changes>) -> F) -> Result<(), ChangeError>
     where
         F: Future<Output = Result<(), ChangeError>> + Send + 'static,
@@ -410,40 +415,42 @@ impl Node {
         self.runtime.spawn(change(Arc::clone(&self.changes))).await.unwrap_or(Err(ChangeError::Stopped))
     }
 
-    /// Sets how ready this node is to lead; one with a slow disk is reluctant at the most. It stands for election by itself
-    /// only if it is willing. If it is not and leads, it hands over as soon as one that is readier can take it.
+    /// Sets this node's eligibility for leadership. A node with a slow disk is at most reluctant.
+    ///
+    /// Only a willing node starts elections. A leader that is not willing transfers leadership as soon as a more
+    /// eligible node can take over.
     pub fn campaign(&self, candidacy: Candidacy) {
         self.roster.set_candidacy(candidacy);
         self.roster.stand(&self.raft);
     }
 
-    /// Says that this node is about to end: from now on it is barred, whatever [`Node::campaign`] says. If it leads, call
-    /// [`Node::hand_over`] next: whoever takes over does not hand it back.
+    /// Bars this node from leadership in preparation for shutdown, overriding [`Node::campaign`]. If it is the leader,
+    /// call [`Node::hand_over`] next; the successor will not transfer leadership back.
     pub fn retire(&self) {
         self.roster.retire();
         self.roster.stand(&self.raft);
     }
 
-    /// Reaches out to all other members: should this node have been removed, they say so, and it stops. For one that does not
-    /// stand for election and hears no leader: it has nothing else to ask them.
+    /// Pings all other members. If this node has been removed, they report it and the node stops. This is for a node
+    /// that neither campaigns nor hears from a leader, and so would never contact them.
     pub fn greet(&self) {
         let (board, own, members) = (Arc::clone(&self.host.board), self.node_id, self.members());
         self.spawn(async move {
             for member in members.iter().filter(|member| member.node != own) {
                 if let Some(link) = board.link(member.node, Lane::Beat, None) {
-                    // WHY: the greeting of the link is what it is about.
+                    // The ping only serves to trigger the link's handshake.
                     drop(link.call(Kind::Ping, Vec::new(), GREETING_MAX).await);
                 }
             }
         });
     }
 
-    /// Who takes part, as this node knows it.
+    /// Returns the members as known to this node.
     pub fn members(&self) -> Vec<Member> {
         members(&self.raft)
     }
 
-    /// How ready each member is to lead, this node included, as it says itself. Whoever does not answer is not among them.
+    /// Returns the candidacy reported by each member, including this node. Members that do not respond are omitted.
     pub async fn candidacies(&self) -> BTreeMap<u64, Candidacy> {
         let mut asking = JoinSet::new();
         for node in self.members().into_iter().map(|member| member.node).filter(|node| *node != self.node_id) {
@@ -459,63 +466,67 @@ impl Node {
         said
     }
 
-    /// Who leads, from now on.
+    /// Subscribes to leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.roster.leadership()
     }
 
-    /// Whether this node leads. Cheap.
+    /// Returns whether this node is the leader. Cheap.
     pub fn leads(&self) -> bool {
         self.roster.leads()
     }
 
-    /// The term in which this node leads, once its state holds everything that was committed before it did. Cheap.
+    /// Returns this node's term as leader, once it has applied all entries committed in earlier terms. Cheap.
     ///
-    /// Another may lead by now. What was read from the state was of its time if, after a read point, this is as it was before.
+    /// Another node may be the leader by now. Data read from the state was current if this value is unchanged after a
+    /// read point.
     pub fn settled_term(&self) -> Option<u64> {
-        // The first entry of a term is applied after all that came before.
+        // The first entry of a term is applied after all entries of earlier terms.
         self.roster.leading_term().filter(|term| self.host.standing.applied_term() == *term)
     }
 
-    /// For how long this node has led without a settled term. Cheap.
+    /// Returns how long this node has been the leader without a [`Node::settled_term`]. Cheap.
     pub fn unsettled_for(&self) -> Option<Duration> {
         self.roster.led_for().filter(|_| self.settled_term().is_none())
     }
 
-    /// Whether this node is the only voter, leads, and nobody is being added. Cheap.
+    /// Returns whether this node is the only voter and the leader, with no membership change in progress. Cheap.
     pub fn is_alone(&self) -> bool {
         self.roster.is_alone()
     }
 
-    /// How old the state of this node may be, which follows: since when it has all that its leader had committed then.
-    /// `None` as long as it does not know. Cheap.
+    /// Returns an upper bound on the staleness of this follower's state: the time since it received the latest commit
+    /// index that it has fully applied. Returns `None` if that is not known yet. Cheap.
     pub fn age(&self) -> Option<Duration> {
         self.roster.age(self.host.standing.applied_next())
     }
 
-    /// Waits until this node's state holds everything that was acknowledged before the call. A node alone has it at once;
-    /// a leader makes sure that it still leads, a follower asks the leader: one question for all who wait.
+    /// Waits until this node's state includes every write acknowledged before the call.
+    ///
+    /// A sole voter is ready immediately. A leader confirms its leadership, and a follower queries the leader, in one
+    /// round for all waiters.
     pub fn read_point(&self) -> ReadPoint {
         if self.is_alone() { ReadPoint::reached() } else { self.reads.state(None) }
     }
 
-    /// As [`Node::read_point`]. The answer comes through `arrivals`, together with those of the same question.
+    /// Like [`Node::read_point`], but delivers the result through `completions` together with the rest of its round.
     pub fn read_point_for(&self, arrivals: &Arrivals) -> ReadPoint {
         if self.is_alone() { ReadPoint::reached() } else { self.reads.state(Some(arrivals)) }
     }
 
-    /// Stops cleanly: nothing new is taken, what is queued gets its outcome, state and log are made durable. On a full disk
-    /// what waits for space is told that its outcome is not known; the next start applies what the log holds of it.
+    /// Shuts down cleanly: rejects new commands, completes the queued ones, and makes the state and the log durable. On
+    /// a full disk, commands waiting for space fail with an unknown outcome, and the next start applies those that
+    /// reached the log.
     ///
     /// # Errors
-    /// Something could not be made durable; it is in the log nevertheless.
+    /// Something could not be made durable; it is still in the log.
     pub async fn shutdown(&self) -> io::Result<()> {
         let stop = self.stop.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(stop) = stop else { return Ok(()) };
         self.retire();
         self.coalescer.close();
         let (sender, receiver) = oneshot::channel();
-        let gone = || io::Error::other("the node stopped before");
+        let gone = || io::Error::other("the node has already stopped");
         stop.send(sender).map_err(|_| gone())?;
         let result = receiver.await.unwrap_or_else(|_| Err(gone()));
         self.settler.stop();

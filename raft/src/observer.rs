@@ -1,37 +1,37 @@
-//! Who is told what happens to the state.
+//! Callbacks for state machine events.
 
 use std::io;
 
 use keyward_model::{Command, Outcome};
 use keyward_storage::{Position, Store};
 
-/// Who is told what happens to the state, by the thread that changes it.
+/// Receives state machine events on the thread that applies entries.
 pub trait Observer: Send + Sync {
-    /// The commands of one entry were applied, with their outcomes. Comes after the commit and before anyone who waits
-    /// for them is told; the entries come in order. Also comes while a node starts, for entries that its state lacked.
+    /// Called with the commands of one applied entry and their outcomes, in log order, after the commit and before any
+    /// waiter is notified. Also called during startup for entries that the state lacked.
     fn applied(&self, position: Position, commands: &[(Command, Outcome)]);
 
-    /// Whether what [`Observer::applied`] keeps of one more entry has a place. While it has none nothing is applied, and this
-    /// is asked again every moment: the log keeps the entries, which are committed. Comes on the thread of
-    /// [`Observer::applied`].
+    /// Returns whether [`Observer::applied`] has capacity for one more entry. While this is `false`, nothing is
+    /// applied, the committed entries stay in the log, and the call is retried periodically. Called on the same thread
+    /// as [`Observer::applied`].
     fn has_room(&self) -> bool {
         true
     }
 
-    /// Whatever was kept of the entries applied so far must be durable when this comes back: the log lets them go. Comes on
-    /// the thread of [`Observer::applied`].
+    /// Called before the log is purged. Must make all data derived from the applied entries durable before returning.
+    /// Called on the same thread as [`Observer::applied`].
     ///
     /// # Errors
-    /// It is not durable: the log keeps everything, and this is asked again when more was applied.
+    /// The data is not durable. Nothing is purged, and the call is retried after more entries are applied.
     fn before_purge(&self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Another state was put in the place of the old one: a snapshot came from the leader. Readers of `store` see it from
-    /// their next look-up on; whatever was kept of the old state is void. Comes on the thread of [`Observer::applied`], which
-    /// goes on with the entries after it.
+    /// Called after a snapshot from the leader has replaced the state. Readers of `store` see it from their next lookup
+    /// on, and anything cached from the old state is invalid. Called on the same thread as [`Observer::applied`], which
+    /// continues with the entries after the snapshot.
     fn replaced(&self, store: &Store);
 
-    /// The node can no longer keep its promises: the process must stop. Comes before anyone who waits is told.
+    /// Called on a fatal error, before any waiter is notified. The process must stop.
     fn failed(&self, error: &str);
 }

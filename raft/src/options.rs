@@ -1,4 +1,4 @@
-//! What a node is started with, and why it may not start.
+//! Node configuration and startup errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,52 +11,52 @@ use crate::fs::Fs;
 use crate::link::Dialer;
 use crate::log::{self, OpenError};
 
-/// What a node is started with.
+/// The configuration of a node.
 pub struct Options {
-    /// The folder of the log: the node's own, on the same disk as the state.
+    /// The log directory. It must be exclusive to this node and on the same disk as the state.
     pub dir: PathBuf,
-    /// The node's id: drawn at random once per data directory and never used again.
+    /// The node's ID, generated randomly once per data directory and never reused.
     pub node_id: u64,
-    /// What to do when neither log nor state hold anything yet.
+    /// The behaviour when both the log and the state are empty.
     pub fresh: Fresh,
     /// The file system of the log.
     pub fs: Arc<dyn Fs>,
-    /// Where segment numbers come from.
+    /// The source of segment epochs.
     pub entropy: Arc<dyn Entropy>,
-    /// By which the log grows old.
+    /// The clock that determines the age of log segments.
     pub clock: Arc<dyn Clock>,
-    /// Bounds of the log.
+    /// Size and age limits of the log.
     pub log: log::Options,
-    /// Bytes of log above which the state is made durable and the log before it purged; with other nodes, a quarter of it
-    /// stays for those that are a little behind.
+    /// Log size in bytes above which the state is made durable and the log is purged. If there are other members, a
+    /// quarter of this is retained for lagging followers.
     pub log_bytes_max: u64,
-    /// Timing of leadership.
+    /// Heartbeat and election timing.
     pub timing: Timing,
-    /// How to reach other nodes.
+    /// Opens connections to other nodes.
     pub dialer: Arc<dyn Dialer>,
-    /// Where other nodes reach this one. Goes into the membership that a founder writes.
+    /// The address at which other nodes reach this one. It is written to the initial membership on bootstrap.
     pub address: String,
 }
 
-/// What to do with a node that holds nothing yet.
+/// The startup behaviour of a node that has no data yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fresh {
-    /// Found a cluster with this node as its only voter.
+    /// Bootstrap a cluster with this node as its only voter.
     Found,
-    /// Wait for a leader to call: this node joins a cluster.
+    /// Wait to be contacted by the leader of an existing cluster.
     Join,
-    /// Refuse: there must be a log.
+    /// Fail to start, because a log must exist.
     Refuse,
 }
 
-/// When a leader is missed. Milliseconds; `heartbeat < election_min < election_max`.
+/// Heartbeat and election timing in milliseconds. Requires `heartbeat < election_min < election_max`.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// Between two heartbeats of a leader.
+    /// Interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// The shortest silence after which a follower stands for election.
+    /// Minimum election timeout.
     pub election_min_ms: u64,
-    /// The longest.
+    /// Maximum election timeout.
     pub election_max_ms: u64,
 }
 
@@ -66,31 +66,31 @@ impl Default for Timing {
     }
 }
 
-/// Why a node cannot start.
+/// An error starting a node.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The log.
+    /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] OpenError),
-    /// The state database.
+    /// The state database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Log and state do not belong together.
+    /// The log and the state are inconsistent with each other.
     #[error("raft log and state database do not belong together: {what}; restore both from one backup")]
     Apart {
-        /// How that shows.
+        /// A description of the inconsistency.
         what: String,
     },
-    /// There is nothing to start from.
+    /// The log and the state are empty, but must exist.
     #[error(
-        "the raft log and the state are gone, though this node took part in its cluster: it must not vote again. \
-         Empty its data folder, and let it join as a new node, with a token of `keyward operator join-token -replace=NODE`"
+        "the raft log and the state are missing, but this node was a cluster member: it must not vote again. \
+         Empty its data directory and join it as a new node, with a token from `keyward operator join-token -replace=NODE`"
     )]
     Empty,
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(#[source] io::Error),
-    /// The consensus library refused.
+    /// openraft failed to start.
     #[error("raft did not start: {0}")]
     Raft(String),
 }

@@ -1,4 +1,4 @@
-//! The point from which a read is linearizable.
+//! Linearizable reads, using Raft's read index.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,28 +21,28 @@ use crate::machine::Machine;
 use crate::roster::Roster;
 use crate::types::Types;
 
-/// How long a read may wait for its point.
+/// Timeout for reaching a read point.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// Between two looks for a leader, should none be announced.
+/// Delay before checking for a leader again if no change is announced.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Why a read may not be answered.
+/// An error waiting for a read point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody leads, or the leader cannot be reached.
+    /// There is no leader, or it is unreachable.
     #[error("no leader is known")]
     NoLeader,
-    /// The leader did not answer in time, or this node is too far behind.
-    #[error("the leader did not answer in time")]
+    /// The leader did not respond in time, or this node is too far behind.
+    #[error("the leader did not respond in time")]
     Timeout,
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }
 
-/// Becomes ready when this node's state holds everything that was acknowledged before it was made.
+/// A future that completes once this node's state includes every write acknowledged before its creation.
 #[derive(Debug)]
-#[must_use = "a read before this is ready may be of the past"]
+#[must_use = "a read before this completes may be stale"]
 pub struct ReadPoint(State);
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ enum State {
 }
 
 impl ReadPoint {
-    /// Nothing to wait for.
+    /// Returns a read point that is already reached.
     pub(crate) fn reached() -> Self {
         Self(State::Reached)
     }
@@ -71,7 +71,7 @@ impl Future for ReadPoint {
     }
 }
 
-/// Those who wait for a read point. One round answers all who waited when it began.
+/// The queue of pending read points. One round serves all that were queued when it started.
 pub(crate) struct Reads {
     queue: Mutex<Queue>,
     wake: Notify,
@@ -83,16 +83,16 @@ struct Queue {
     stopped: bool,
 }
 
-/// Who waits.
+/// A queued request.
 enum Asked {
-    /// For this node's state to be far enough.
+    /// A local read, waiting for this node's state to catch up.
     State(Waiter<Result<(), ReadError>>),
-    /// For the entry up to which another node's state must be.
+    /// A follower's request for the read index.
     Index(Waiter<Result<u64, ReadError>>),
 }
 
 impl Reads {
-    /// Nobody waits.
+    /// Creates an empty queue.
     pub(crate) fn new() -> Self {
         Self { queue: Mutex::default(), wake: Notify::new() }
     }
@@ -101,14 +101,14 @@ impl Reads {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for this node's state. The answer comes through `arrivals`, if there are any.
+    /// Queues a local read. The result is delivered through `completions`, if given.
     pub(crate) fn state(&self, arrivals: Option<&Arrivals>) -> ReadPoint {
         let (waiter, receiver) = Waiter::new(arrivals);
         self.push(Asked::State(waiter));
         ReadPoint(State::Waiting(receiver))
     }
 
-    /// Waits for the entry that another node's state must hold. It never comes from a third node: only a leader knows.
+    /// Queues a follower's request for the read index. It is never forwarded, since only the leader can serve it.
     pub(crate) fn index(&self) -> oneshot::Receiver<Result<u64, ReadError>> {
         let (waiter, receiver) = Waiter::new(None);
         self.push(Asked::Index(waiter));
@@ -124,7 +124,7 @@ impl Reads {
         self.wake.notify_one();
     }
 
-    /// Nobody waits any more, or will.
+    /// Fails all queued and future requests.
     pub(crate) fn stop(&self) {
         let mut queue = self.queue();
         queue.stopped = true;
@@ -136,7 +136,7 @@ impl Reads {
     }
 }
 
-/// What holds the rounds.
+/// The task that runs read index rounds.
 pub(crate) struct Rounds {
     pub(crate) reads: Arc<Reads>,
     pub(crate) raft: Raft<Types, Machine>,
@@ -146,7 +146,7 @@ pub(crate) struct Rounds {
 }
 
 impl Rounds {
-    /// Holds a round whenever somebody waits.
+    /// Runs a round whenever requests are queued.
     pub(crate) async fn run(self) {
         loop {
             self.reads.wake.notified().await;
@@ -162,14 +162,14 @@ impl Rounds {
                     Asked::Index(waiter) => there.push(waiter),
                 }
             }
-            // Who asked for others is told at once when this node does not lead.
+            // Fail requests from followers immediately if this node is not the leader.
             if !there.is_empty() && !self.roster.leads() {
                 tell_all(there.drain(..).map(|waiter| (waiter, Err(ReadError::NoLeader))));
             }
             let index = timeout_at(until, self.index()).await.unwrap_or(Err(ReadError::NoLeader));
             tell_all(there.into_iter().map(|waiter| (waiter, index)));
             let standing = Arc::clone(&self.standing);
-            // The next round need not wait until this one's point is applied.
+            // The next round need not wait for this round's index to be applied.
             tokio::spawn(async move {
                 let reached = match index {
                     Ok(index) => timeout_at(until, standing.reach(index)).await.map_err(|_| ReadError::Timeout),
@@ -180,7 +180,7 @@ impl Rounds {
         }
     }
 
-    /// The entry up to which a state must be applied to hold everything acknowledged before now.
+    /// Returns the read index: the entry that must be applied to include every write acknowledged so far.
     async fn index(&self) -> Result<u64, ReadError> {
         let mut leadership = self.roster.leadership();
         loop {
@@ -194,7 +194,7 @@ impl Rounds {
             };
             let found = tokio::select! {
                 found = asking => found?,
-                // WHY: a leader that leads no more may never answer, and all who come later wait behind this round.
+                // A deposed leader may never respond, and all later requests wait behind this round.
                 changed = leadership.wait_for(|seen| *seen != now) => match changed {
                     Ok(_) => continue,
                     Err(_) => return Err(ReadError::Stopped),
@@ -203,16 +203,16 @@ impl Rounds {
             if let Some(index) = found {
                 return Ok(index);
             }
-            // Somebody else leads, or will; it is known at the latest when the pause is over.
+            // Leadership has changed or is about to. Retry on the change, or after the delay at the latest.
             if let Ok(Err(_)) = timeout(PAUSE, leadership.changed()).await {
                 return Err(ReadError::Stopped);
             }
         }
     }
 
-    /// Makes sure that this node still leads; `None` if it does not.
+    /// Confirms this node's leadership and returns its read index, or `None` if it is not the leader.
     async fn own_index(&self) -> Result<Option<u64>, ReadError> {
-        // WHY: no lease. It would trust a clock, and a process that was stopped does not know for how long.
+        // No lease reads: a lease relies on a clock, and a suspended process cannot tell how long it was suspended.
         let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(WAIT_MAX);
         match self.raft.get_read_linearizer(option).await {
             Ok(linearizer) => Ok(Some(linearizer.read_log_id().index())),
@@ -221,7 +221,7 @@ impl Rounds {
         }
     }
 
-    /// Asks the leader; `None` if it cannot be reached or does not lead.
+    /// Requests the read index from `leader`. Returns `None` if it is unreachable or no longer the leader.
     async fn leaders_index(&self, leader: u64) -> Result<Option<u64>, ReadError> {
         let Some(link) = self.board.link(leader, Lane::Log, None) else { return Ok(None) };
         match link.call(Kind::ReadPoint, Vec::new(), WAIT_MAX).await {

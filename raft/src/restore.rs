@@ -1,7 +1,7 @@
-//! A node without other members replaces its whole state, for example by that of a backup.
+//! Replaces the whole state of a single-node cluster, for example from a backup.
 //!
-//! The state is installed as if a leader of the next term had sent it as a snapshot. That purges the log, so nodes that join
-//! later get the new state and never the entries before it, and a crash is handled as for any snapshot.
+//! The state is installed as if a leader of the next term had sent it as a snapshot. That purges the log, so nodes that
+//! join later get the new state and never the entries before it, and a crash is handled as for any snapshot.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,10 +17,10 @@ use crate::machine::Machine;
 use crate::snapshot::SnapshotData;
 use crate::types::{SnapshotMeta, StoredMembership, Types, Vote, log_id};
 
-/// How long the node may take to lead again.
+/// Timeout for the node to become the leader again.
 const ELECTION_MAX: Duration = Duration::from_secs(30);
 
-/// Installs the database `file` at log index `index`, and returns when `node` leads again.
+/// Installs the database `file` at log index `index`, and returns once `node` is the leader again.
 pub(crate) async fn restore(raft: &Raft<Types, Machine>, node: u64, file: PathBuf, index: u64) -> io::Result<()> {
     let metrics = raft.metrics().borrow_watched().clone();
     let members = metrics.membership_config.membership().clone();
@@ -30,7 +30,7 @@ pub(crate) async fn restore(raft: &Raft<Types, Machine>, node: u64, file: PathBu
     if metrics.last_log_index >= Some(index) {
         return Err(io::Error::other("the log has passed the position of the new state"));
     }
-    // The library takes no snapshot from the node itself. Any other id will do.
+    // openraft rejects a snapshot from the node itself, so use any other ID as the sender.
     let (term, sender) = (metrics.current_term + 1, !node);
     let last = log_id(term, sender, index);
     let (path, encoded) = (file.clone(), encode_membership(&members));

@@ -1,4 +1,4 @@
-//! Who takes part and who leads, for everyone to see: kept by a task on the raft thread, read by anyone.
+//! A shared view of membership and leadership, updated by a task on the raft thread and readable from any thread.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,78 +14,79 @@ use crate::link::Board;
 use crate::machine::Machine;
 use crate::types::Types;
 
-/// What a node says that was removed.
-pub const REMOVED: &str = "this node was removed from the cluster, and takes no part in it any more\n\
-    its data folder holds a sealed copy of the state: empty it; with an empty one it may join anew";
+/// The error message of a node that has been removed.
+pub const REMOVED: &str = "this node was removed from the cluster and is no longer a member\n\
+    its data directory holds a sealed copy of the state: empty it, after which the node can join again";
 
-/// A node that takes part.
+/// A member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
     /// Its id.
     pub node: u64,
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach it.
     pub address: String,
-    /// What its word counts for.
+    /// Whether it is a voter or a learner.
     pub role: Role,
-    /// The last entry that it is known to have, durably. Known to the leader alone.
+    /// The last entry known to be durable on it. Available only on the leader.
     pub matched: Option<u64>,
-    /// Milliseconds since it last answered. Known to the leader alone; `None` before the first answer.
+    /// Milliseconds since its last response. Available only on the leader, and `None` before the first response.
     pub heard_ms: Option<u64>,
 }
 
-/// What a member's word counts for.
+/// The role of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It votes, and its copy counts.
+    /// Votes and counts towards the quorum.
     Voter,
-    /// It gets everything and counts for nothing.
+    /// Receives the log, but does not vote or count towards the quorum.
     Learner,
 }
 
-/// Who leads, as this node sees it.
+/// This node's view of the current leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Leadership {
-    /// The term it is in.
+    /// The current term.
     pub term: u64,
-    /// The node that leads, if one is known.
+    /// The current leader, if known.
     pub leader: Option<u64>,
-    /// Whether it is this one.
+    /// Whether this node is the leader.
     pub leads: bool,
 }
 
-/// What is known of members and leader.
+/// This node's view of membership and leadership.
 pub(crate) struct Roster {
     node_id: u64,
     alone: AtomicBool,
     leads: AtomicBool,
     candidacy: watch::Sender<Candidacy>,
-    /// How ready it is as far as its disk goes.
+    /// The highest candidacy that this node's disk allows.
     fitness: watch::Sender<Candidacy>,
-    /// This node is about to end.
+    /// This node is shutting down.
     retired: AtomicBool,
     leadership: watch::Sender<Leadership>,
-    /// Changes under way. While there are any, this node is not alone.
+    /// The number of membership changes in progress. While there are any, [`Roster::is_alone`] is `false`.
     changes: AtomicUsize,
     sole_voter: AtomicBool,
     began: Instant,
-    /// When a leader was last heard, in milliseconds after `began`.
+    /// The time of the last contact from a leader, in milliseconds after `started_at`.
     heard_ms: AtomicU64,
     news: Mutex<News>,
-    /// How long a leader may be silent.
+    /// The time without contact after which a leader is considered lost.
     silence_max: Duration,
     woken: Notify,
-    /// A term, and since when this node has seen it.
+    /// A term, and the time this node first saw it.
     leads_since: Mutex<(u64, Instant)>,
-    /// Held while it is judged whether this node is alone, and whether it stands.
+    /// Held while updating `alone` or openraft's election flag.
     judging: Mutex<()>,
 }
 
-/// Since when this node's state is what a leader had committed. Milliseconds after the roster began.
+/// Tracks when this node's state last matched a leader's commit index. Times are milliseconds after the roster's
+/// creation.
 #[derive(Default)]
 struct News {
-    /// The newest word of a leader of which everything is applied.
+    /// The arrival time of the latest commit index that is fully applied.
     reached_ms: Option<u64>,
-    /// A newer one: index after the last committed entry, and when it came.
+    /// A newer commit index that is not applied yet: the index after the last committed entry, and its arrival time.
     awaited: Option<(u64, u64)>,
 }
 
@@ -98,13 +99,13 @@ impl News {
 }
 
 impl Roster {
-    /// Nobody yet. A leader that is silent for longer than `silence_max` is none.
+    /// Creates an empty roster. A leader without contact for longer than `leader_timeout` is considered lost.
     pub(crate) fn new(node_id: u64, silence_max: Duration) -> Self {
         Self {
             node_id,
             alone: AtomicBool::new(false),
             leads: AtomicBool::new(false),
-            candidacy: watch::Sender::new(Candidacy::Barred), // until it is said what it is
+            candidacy: watch::Sender::new(Candidacy::Barred), // until `set_candidacy` is called
             fitness: watch::Sender::new(Candidacy::Willing),
             retired: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership::default()),
@@ -120,7 +121,7 @@ impl Roster {
         }
     }
 
-    /// A roster of one that leads.
+    /// Creates a roster whose node is the leader.
     #[cfg(test)]
     pub(crate) fn leading() -> Self {
         let roster = Self::new(1, Duration::ZERO);
@@ -128,40 +129,40 @@ impl Roster {
         roster
     }
 
-    /// This node.
+    /// Returns this node's ID.
     pub(crate) fn node_id(&self) -> u64 {
         self.node_id
     }
 
-    /// How long a leader may be silent.
+    /// Returns the time without contact after which a leader is considered lost.
     pub(crate) fn silence_max(&self) -> Duration {
         self.silence_max
     }
 
-    /// Whether this node is the only voter, leads, and no change of that is under way.
+    /// Returns whether this node is the only voter and the leader, with no membership change in progress.
     pub(crate) fn is_alone(&self) -> bool {
         self.alone.load(Ordering::Acquire)
     }
 
-    /// Whether this node leads.
+    /// Returns whether this node is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.leads.load(Ordering::Acquire)
     }
 
-    /// The term in which this node leads.
+    /// Returns the current term if this node is the leader.
     pub(crate) fn leading_term(&self) -> Option<u64> {
         let leadership = *self.leadership.borrow();
         leadership.leads.then_some(leadership.term)
     }
 
-    /// How long this node has led, at the most: since when it has seen the term in which it leads.
+    /// Returns an upper bound on how long this node has been the leader: the time since it first saw its term.
     pub(crate) fn led_for(&self) -> Option<Duration> {
         let term = self.leading_term()?;
         let (seen, since) = *self.leads_since.lock().unwrap_or_else(PoisonError::into_inner);
         (seen == term).then(|| since.elapsed())
     }
 
-    /// How ready this node is to lead.
+    /// Returns this node's effective eligibility for leadership.
     pub(crate) fn candidacy(&self) -> Candidacy {
         if self.is_retired() {
             return Candidacy::Barred;
@@ -170,17 +171,17 @@ impl Roster {
         fitness.min(*self.candidacy.borrow())
     }
 
-    /// Sets how ready this node is to lead; it counts until the node is about to end.
+    /// Sets this node's eligibility for leadership. It has no effect after [`Roster::retire`].
     pub(crate) fn set_candidacy(&self, candidacy: Candidacy) {
         self.candidacy.send_replace(candidacy);
     }
 
-    /// Sets how ready this node is as far as its disk goes. Whether that changed something.
+    /// Sets the highest candidacy that this node's disk allows. Returns whether it changed.
     pub(crate) fn set_fitness(&self, fitness: Candidacy) -> bool {
         self.fitness.send_if_modified(|now| std::mem::replace(now, fitness) != fitness)
     }
 
-    /// Lets the library stand for election by itself as long as this node is willing. To be called after each change of that.
+    /// Enables openraft's automatic elections only if this node is willing. Call this after every change of candidacy.
     pub(crate) fn stand(&self, raft: &Raft<Types, Machine>) {
         let _judging = self.judging.lock().unwrap_or_else(PoisonError::into_inner);
         raft.runtime_config().elect(self.candidacy() == Candidacy::Willing);
@@ -190,18 +191,18 @@ impl Roster {
         self.retired.load(Ordering::Acquire)
     }
 
-    /// This node is about to end: it is barred for good.
+    /// Permanently bars this node from leadership, in preparation for shutdown.
     pub(crate) fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
 
-    /// Returns when this node leads and does not want to. Not for one that is about to end: whoever ends it hands over, once
-    /// what is under way has landed.
+    /// Waits until this node is the leader but not willing. Never returns for a retired node, whose shutdown transfers
+    /// leadership after in-flight writes complete.
     pub(crate) async fn leads_unwillingly(&self) {
         let (mut leadership, mut candidacy) = (self.leadership(), self.candidacy.subscribe());
         let mut fitness = self.fitness.subscribe();
         while !self.leads() || self.is_alone() || self.is_retired() || self.candidacy() == Candidacy::Willing {
-            // Fails only without a sender, which is here.
+            // These fail only if the sender is dropped, and `self` owns it.
             tokio::select! {
                 _ = candidacy.changed() => {}
                 _ = fitness.changed() => {}
@@ -210,25 +211,26 @@ impl Roster {
         }
     }
 
-    /// The node that leads, if one is known.
+    /// Returns the current leader, if known.
     pub(crate) fn leader(&self) -> Option<u64> {
         self.leadership.borrow().leader
     }
 
-    /// Who leads, from now on.
+    /// Subscribes to leadership changes.
     pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }
 
-    /// Until it is dropped, this node is not alone: another voter may be about to come.
+    /// Marks a membership change as in progress until the guard is dropped. Another voter may be added, so this node
+    /// does not count as alone.
     pub(crate) fn change(self: &Arc<Self>) -> Change {
         self.changes.fetch_add(1, Ordering::AcqRel);
         self.judge();
         Change(Arc::clone(self))
     }
 
-    /// Somebody who leads, or thinks so, gave a sign of life: everything before `commit_next` is committed, and nothing else
-    /// unless it is `None`. This node has applied everything before `applied_next`.
+    /// Records contact from a node that claims to be the leader. `commit_next` is the index after the last committed
+    /// entry, or `None` if the sender cannot be sure of it. This node has applied all entries before `applied_next`.
     pub(crate) fn hear(&self, commit_next: Option<u64>, applied_next: u64) {
         let now = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.heard_ms.store(now, Ordering::Release);
@@ -249,8 +251,8 @@ impl Roster {
         self.began.elapsed().saturating_sub(heard) > self.silence_max
     }
 
-    /// How old the state of this node may be, which follows a leader and has applied everything before `applied_next`. `None`
-    /// as long as no leader told it how far it should be, or it has not come that far.
+    /// Returns an upper bound on the staleness of this follower's state, given that it has applied all entries before
+    /// `applied_next`. Returns `None` until it has received a leader's commit index and caught up with it.
     pub(crate) fn age(&self, applied_next: u64) -> Option<Duration> {
         let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
         news.settle(applied_next);
@@ -259,7 +261,7 @@ impl Roster {
         Some(self.began.elapsed().saturating_sub(reached))
     }
 
-    /// Whether a majority answered this leader of late. A leader of one needs none.
+    /// Returns whether a quorum has recently acknowledged this leader. Always true for a sole voter.
     fn has_majority(&self, raft: &Raft<Types, Machine>) -> bool {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -274,11 +276,11 @@ impl Roster {
         metrics.membership_config.voter_ids().eq([self.node_id]) || answered.min(began) <= self.silence_max * 2
     }
 
-    /// Takes over what the library says, whenever it changes. A leader that fell silent counts as none.
+    /// Updates the roster whenever openraft's metrics change. An unresponsive leader counts as no leader.
     pub(crate) async fn follow(self: Arc<Self>, raft: Raft<Types, Machine>, board: Arc<Board>) {
         let mut metrics = raft.server_metrics();
         loop {
-            // Only time shows that a leader fell silent, or that a majority did, or came back.
+            // Losing the leader, or losing or regaining a quorum, is detected only by a timer.
             let watches = !self.is_alone();
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() {
@@ -291,14 +293,14 @@ impl Roster {
         }
     }
 
-    /// Takes over what the library says now. Links of those who are no longer members end.
+    /// Updates the roster from openraft's current metrics, and closes the links of former members.
     pub(crate) fn take(&self, raft: &Raft<Types, Machine>, board: &Board) {
         let has_majority = self.has_majority(raft);
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let (members, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
         let book = members.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();
-        // A membership that is not committed may be taken back.
+        // An uncommitted membership may be rolled back.
         let settled = members.log_id() == committed.log_id();
         board.keep(book, members.log_id().as_ref().map_or(0, |id| id.index), settled);
         self.sole_voter.store(settled && members.voter_ids().eq([self.node_id]), Ordering::Release);
@@ -319,7 +321,7 @@ impl Roster {
     }
 }
 
-/// A change of the members that is under way.
+/// A guard for a membership change in progress.
 pub(crate) struct Change(Arc<Roster>);
 
 impl Drop for Change {
@@ -334,15 +336,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_has_an_age_once_it_is_what_a_leader_said() {
+    fn staleness_is_known_once_commit_index_is_applied() {
         let roster = Roster::new(1, Duration::ZERO);
-        assert!(roster.age(9).is_none(), "nobody said anything");
+        assert!(roster.age(9).is_none(), "no leader has made contact");
         roster.hear(None, 3);
-        assert!(roster.age(3).is_none(), "who spoke cannot tell what others committed");
+        assert!(roster.age(3).is_none(), "the sender cannot be sure of the commit index");
         roster.hear(Some(5), 3);
         assert!(roster.age(4).is_none(), "it lacks an entry");
         roster.hear(Some(9), 4);
-        assert!(roster.age(4).is_none(), "the first word still counts");
+        assert!(roster.age(4).is_none(), "the first commit index is still awaited");
         assert!(roster.age(5).is_some());
         roster.hear(Some(9), 5);
         assert!(roster.age(5).is_some(), "it was up to date a moment ago");

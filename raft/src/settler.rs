@@ -1,9 +1,9 @@
-//! The thread that puts what was applied into the database, and SQLite's write-ahead log into its file, so that no write has
-//! to wait for either.
+//! The background thread that commits applied changes to the database and checkpoints SQLite's write-ahead log, so that
+//! writes wait for neither.
 //!
-//! Durability does not need it: the Raft log holds what the database does not. It bounds the memory, the file, and what a
-//! start has to read. A flush of the Raft log that comes meanwhile waits for as long as the disk needs for all that was
-//! moved: that is why no more may gather, though the pages would be fewer.
+//! It is not needed for durability, since the Raft log holds whatever the database lacks. It bounds memory use, the
+//! size of the write-ahead log, and the work at startup. A concurrent flush of the Raft log waits until the disk has
+//! written all checkpointed pages, so batches are kept small even though larger ones would write fewer pages overall.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,21 +12,22 @@ use keyward_storage::{Kind, Store, StoreError};
 
 use crate::log::Log;
 
-/// Between two looks while there are writes.
+/// Polling interval while there are writes.
 const ROUND: Duration = Duration::from_millis(20);
-/// What was applied goes into the database after so long. WHY: the more commands share a transaction, the fewer pages each
-/// of them writes.
+/// Delay before applied changes are committed to the database. The more commands share a transaction, the fewer pages
+/// each writes.
 const SETTLE_AFTER: Duration = Duration::from_secs(1);
-/// Pages, 12 MiB, with which it does not wait for that. WHY: a flush of the log waits for all that is moved at once.
+/// Number of pending pages (12 MiB) that triggers an early commit, because a log flush waits for all pages written at
+/// once.
 const SETTLE_PAGES: usize = 3072;
-/// Pages that are worth a checkpoint: 1 MiB.
+/// Minimum number of pages (1 MiB) worth a checkpoint.
 const MOVE_PAGES: u64 = 256;
-/// Pages in the write-ahead log above which it shall begin anew: 40 MiB. Below the size at which the database itself steps in.
+/// Size of the write-ahead log in pages (40 MiB) at which it is restarted. This is below the database's own threshold.
 const RESTART_PAGES: u64 = 10_240;
-/// After so long without a write the write-ahead log is emptied: erased bytes shall not stay in it, nor in memory.
+/// Idle time after which the write-ahead log is truncated, so that erased data remains neither there nor in memory.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// Whether there is something to do.
+/// The handle that wakes and stops the thread.
 #[derive(Default, Debug)]
 pub(crate) struct Settler {
     state: Mutex<State>,
@@ -41,28 +42,28 @@ struct State {
 }
 
 impl Settler {
-    /// There were writes.
+    /// Signals that there were writes.
     pub(crate) fn mark(&self) {
         let mut state = self.state();
         state.dirty = true;
-        // The thread looks again by itself while there are writes; a wake-up for each would cost the writer.
+        // The thread polls while there are writes. Waking it for each one would slow the writer down.
         if state.waiting {
             self.changed.notify_one();
         }
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub(crate) fn stop(&self) {
         self.state().stop = true;
         self.changed.notify_one();
     }
 
-    /// The thread's body.
+    /// Runs the thread.
     ///
     /// # Errors
-    /// What SQLite met.
+    /// A database operation failed.
     pub(crate) fn run(&self, store: &Store, log: &Log) -> Result<(), StoreError> {
-        // What an earlier run left in the files is looked at though nobody writes.
+        // Process whatever a previous run left in the files, even if there are no new writes.
         self.mark();
         while self.wait(None) {
             let (mut settled, mut clean, mut full) = (Instant::now(), false, false);
@@ -92,7 +93,7 @@ impl Settler {
         Ok(())
     }
 
-    /// Waits until there were writes, or `at_most`; false when the thread shall end.
+    /// Waits for writes, for up to `at_most`. Returns `false` if the thread should stop.
     fn wait(&self, at_most: Option<Duration>) -> bool {
         let mut state = self.state();
         state.waiting = true;
@@ -105,13 +106,13 @@ impl Settler {
         !state.stop
     }
 
-    /// Lets a round pass; false when the thread shall end.
+    /// Sleeps for one polling interval. Returns `false` if the thread should stop.
     fn pause(&self) -> bool {
         let waited = self.changed.wait_timeout_while(self.state(), ROUND, |state| !state.stop);
         !waited.unwrap_or_else(PoisonError::into_inner).0.stop
     }
 
-    /// Whether there were writes since the last time.
+    /// Returns whether there were writes since the last call.
     fn take(&self) -> bool {
         std::mem::take(&mut self.state().dirty)
     }
@@ -121,7 +122,8 @@ impl Settler {
     }
 }
 
-/// Puts what was applied into the database. False on a full disk: then it stays where it is, and no new writes are taken.
+/// Commits applied changes to the database. On a full disk, returns `false`: the changes stay pending and new writes
+/// are rejected.
 fn settle(store: &Store, log: &Log) -> Result<bool, StoreError> {
     match store.settle() {
         Err(StoreError::DiskFull) => {
@@ -136,11 +138,11 @@ fn settle(store: &Store, log: &Log) -> Result<bool, StoreError> {
     }
 }
 
-/// Moves the write-ahead log, when it is worth it.
+/// Checkpoints the write-ahead log if enough pages have accumulated.
 fn move_wal(store: &Store) -> Result<(), StoreError> {
     let wal = store.wal()?;
     if wal.pages.saturating_sub(wal.moved) >= MOVE_PAGES && store.checkpoint(Kind::Passive)?.pages >= RESTART_PAGES {
-        // Only with all of it in the database does the file begin anew.
+        // The file can restart only once all of it is checkpointed.
         store.checkpoint(Kind::Restart)?;
     }
     Ok(())
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_log_is_left_alone_and_a_large_one_begins_anew() {
+    fn skips_small_wal_and_restarts_large_wal() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), &Options::default()).unwrap();
         let mut writer = store.writer().unwrap();

@@ -1,4 +1,4 @@
-//! What a snapshot's data is: the running database, or a file that came from another node.
+//! Snapshot data: either the live database or a file received from another node.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,8 @@ use keyward_storage::Store;
 /// The data behind a snapshot.
 #[derive(Clone, Debug)]
 pub enum SnapshotData {
-    /// This node's database, which is at least as far as the snapshot says. [`Store::snapshot_into`] makes a file of it.
+    /// This node's database, which has applied at least the snapshot's entries. [`Store::snapshot_into`] writes it to a
+    /// file.
     Live(Store),
     /// A whole state in a file.
     File(PathBuf),

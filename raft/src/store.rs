@@ -1,4 +1,4 @@
-//! The log as openraft asks for it.
+//! openraft's log storage traits, implemented on [`Log`].
 
 use std::fmt::Debug;
 use std::io;
@@ -15,7 +15,7 @@ use crate::flight::Flight;
 use crate::log::Log;
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// Bytes of entries that are read at once, unless one has more: to go to a follower, or to be applied.
+/// Maximum bytes of entries read at once for replication or applying, unless a single entry is larger.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 
 /// The log, and how far it may be purged.
@@ -25,12 +25,12 @@ pub struct LogStore {
     purging: Arc<Purging>,
 }
 
-/// What log and state machine must agree on.
+/// Purge state shared by the log and the state machine.
 #[derive(Debug, Default)]
 pub struct Purging {
     /// Entries below this index are durable in the state database.
     pub durable_next: AtomicU64,
-    /// A purge was asked for and did not come yet.
+    /// A purge has been requested and has not happened yet.
     pub asked: AtomicBool,
 }
 
@@ -49,7 +49,7 @@ impl RaftLogReader<Types> for LogStore {
         self.log.read(indices(&range), u64::MAX)
     }
 
-    // To be applied: piece by piece, or a state that is far behind would have all of it in memory.
+    // Streams entries to be applied in chunks, so that a state that is far behind does not load them all into memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
@@ -90,7 +90,8 @@ impl RaftLogStorage<Types> for LogStore {
         spawn_blocking(move || log.save_vote(vote)).await.map_err(io::Error::other)?
     }
 
-    // It comes once per commit, inside the core's loop: noted, and durable with the next append.
+    // Called once per commit inside the core's loop, so this only records the index. It becomes durable with the next
+    // append.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.log.set_committed(committed);
         Ok(())
@@ -114,7 +115,7 @@ impl RaftLogStorage<Types> for LogStore {
             }
         }
         let done = move |result| {
-            // Before openraft is told: applying the batch is the next thing, and the log shall have its work meanwhile.
+            // Do this before notifying openraft, so that the log can write the next batch while this one is applied.
             flights.iter().for_each(Flight::leave_log);
             callback.io_completed(result);
         };
@@ -129,7 +130,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let durable_next = self.purging.durable_next.load(Ordering::Acquire);
         if upto.index >= durable_next {
-            // INVARIANT: purged <= durably applied. Beyond it lies the loss of acknowledged writes at the next power cut.
+            // Invariant: purged <= durably applied. Otherwise a power cut would lose acknowledged writes.
             let message =
                 format!("entry {} must not be purged: the state is durable only below {durable_next}", upto.index);
             return Err(io::Error::other(message));
@@ -154,7 +155,7 @@ fn indices(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-/// The first entries of `range`. From the disk they are read elsewhere: that must not hold up heartbeats.
+/// Reads the first entries of `range`. Disk reads run on a blocking thread so that they do not delay heartbeats.
 async fn read(log: &Log, range: Range<u64>) -> io::Result<Vec<Entry>> {
     if log.is_at_hand(range.start) {
         return log.read(range, PIECE_BYTES_MAX);

@@ -1,8 +1,8 @@
-//! Commands on their way into the log: queued in the order they come, proposed in batches, never by a timer.
+//! The command queue. Commands are proposed in arrival order and in batches, without a timer.
 //!
-//! If nothing is in flight a command goes at once. Otherwise it waits until no batch is in the log's hands and at most
-//! one is being applied, and then goes with everything else that waits. So log and state both have work, and the slower
-//! the disk, the larger the batch: a batch pays one flush.
+//! If nothing is in flight, a command is proposed immediately. Otherwise it waits until no batch is being flushed and
+//! at most one is being applied, and is then proposed with all other waiting commands. This keeps both the log and the
+//! state machine busy. Each batch costs one flush, and batches grow as the disk slows down.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -26,42 +26,42 @@ use crate::log::record::BODY_BYTES_MAX;
 use crate::roster::Roster;
 use crate::types::{Batch, Types};
 
-/// Commands that may wait.
+/// Maximum number of queued commands.
 const QUEUE_COMMANDS_MAX: usize = 8192;
-/// Bytes of commands that may wait.
+/// Maximum total size of the queued commands.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
-/// Commands of one entry.
+/// Maximum number of commands per entry.
 const BATCH_COMMANDS_MAX: usize = 512;
-/// Batches that are proposed and not applied: one being applied, one being flushed.
+/// Maximum number of proposed but unapplied batches: one being applied and one being flushed.
 const IN_FLIGHT_MAX: usize = 2;
-/// Bytes of one entry, unless a single command is larger.
+/// Maximum size of an entry, unless a single command is larger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// What a log record and a segment need beside an entry's bytes.
+/// Allowance for record and segment overhead around an entry.
 const ENTRY_OVERHEAD_BYTES: usize = 8 << 10;
 
-/// How long what is under way is waited for before another node is to lead.
+/// Maximum wait for in-flight batches before a leadership transfer.
 pub(crate) const LANDING_MAX: Duration = Duration::from_secs(2);
 
-/// Why a command did not get an outcome.
+/// The reason a command has no outcome.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SubmitError {
-    /// Too many commands wait already; nothing changed.
+    /// The queue is full; nothing changed.
     #[error("too many writes are waiting; try again")]
     Overloaded,
-    /// Another node leads, or none; nothing changed.
-    #[error("this node does not lead")]
+    /// This node is not the leader; nothing changed.
+    #[error("this node is not the leader")]
     NotLeader {
-        /// The node that leads, if one is known.
+        /// The current leader, if known.
         leader: Option<u64>,
     },
-    /// The disk is full; nothing changed. Goes away by itself when there is space.
+    /// The disk is full; nothing changed. Clears automatically once there is space.
     #[error("the disk is full: {reserve_bytes} bytes must be free")]
     DiskFull {
-        /// Bytes that must be free before writes are taken again.
+        /// Bytes that must be free before writes are accepted again.
         reserve_bytes: u64,
     },
-    /// The command is larger than the log takes; nothing changed.
-    #[error("a write of {bytes} bytes is larger than the {bytes_max} bytes that one entry may have")]
+    /// The command exceeds the maximum entry size; nothing changed.
+    #[error("a write of {bytes} bytes exceeds the maximum entry size of {bytes_max} bytes")]
     TooLarge {
         /// The command's size.
         bytes: usize,
@@ -71,17 +71,17 @@ pub enum SubmitError {
     /// The node is stopping; nothing changed.
     #[error("the node is stopping")]
     Stopped,
-    /// The command was proposed, and what became of it is not known: it may or may not take effect.
+    /// The command was proposed, but its outcome is unknown: it may or may not take effect.
     #[error("the outcome of the write is not known")]
     Unknown,
 }
 
-/// What became of a command.
+/// The result of a submitted command.
 pub(crate) type Landed = Result<Outcome, SubmitError>;
 
-/// A command that is on its way; awaiting it gives what became of it.
+/// A future for the result of a queued command.
 #[derive(Debug)]
-#[must_use = "the outcome of a command is known only to who awaits it"]
+#[must_use = "await this to get the command's outcome"]
 pub struct Submission(oneshot::Receiver<Landed>);
 
 impl Future for Submission {
@@ -92,7 +92,7 @@ impl Future for Submission {
     }
 }
 
-/// The queue before the log.
+/// The queue that groups commands into batches for the log.
 pub(crate) struct Coalescer {
     queue: Mutex<Queue>,
     wake: Notify,
@@ -109,11 +109,11 @@ struct Queue {
     bytes: usize,
     /// Batches that are proposed and not applied.
     in_flight: usize,
-    /// Those of them that are not durable.
+    /// In-flight batches that are not yet durable.
     in_log: usize,
-    /// What became of them is still to be told.
+    /// The in-flight batches, whose waiters still need a result.
     flights: VecDeque<Flight>,
-    /// How many hold it: nothing is proposed meanwhile.
+    /// The number of active [`PauseGuard`]s. Nothing is proposed while there are any.
     holds: usize,
     closed: bool,
 }
@@ -121,20 +121,21 @@ struct Queue {
 struct Waiting {
     command: Command,
     bytes: usize,
-    /// What the state adds up to after it, as who decided it says.
+    /// The state sum that the submitter expects after this command.
     leaves: Option<StateSum>,
     waiter: Waiter<Landed>,
 }
 
 impl Queue {
-    /// Whether a batch may go. WHY: what is proposed during a flush waits for the next one anyway; here it grows.
+    /// Returns whether a batch may be proposed. A batch proposed during a flush would wait for the next flush anyway,
+    /// so it is better left here to grow.
     fn is_open(&self) -> bool {
         self.in_log == 0 && self.in_flight < IN_FLIGHT_MAX && self.holds == 0
     }
 }
 
 impl Coalescer {
-    /// A queue before `log`, whose segments have `segment_bytes`.
+    /// Creates a queue for `log`, whose segments are `segment_bytes` long.
     pub(crate) fn new(log: Log, segment_bytes: u32, roster: Arc<Roster>) -> Self {
         let command_bytes_max = BODY_BYTES_MAX.min(segment_bytes as usize).saturating_sub(ENTRY_OVERHEAD_BYTES);
         let batch_bytes_max = BATCH_BYTES_MAX.min(command_bytes_max / 2);
@@ -146,7 +147,7 @@ impl Coalescer {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts a command at the end of the queue. Its outcome comes through `arrivals`, if there are any.
+    /// Appends a command to the queue. Its outcome is delivered through `completions`, if given.
     pub(crate) fn enqueue(
         &self,
         command: Command,
@@ -173,7 +174,8 @@ impl Coalescer {
         }
         queue.bytes += bytes;
         queue.waiting.push_back(Waiting { command, bytes, leaves, waiter });
-        // A full pipeline takes the next batch by itself; and whoever came first has woken it.
+        // A full pipeline picks up the next batch by itself, and the first queued command has already woken the
+        // proposer.
         let wake = queue.is_open() && queue.waiting.len() == 1;
         drop(queue);
         if wake {
@@ -182,18 +184,18 @@ impl Coalescer {
         Ok(Submission(receiver))
     }
 
-    /// Commands that wait to be proposed.
+    /// Returns the number of commands waiting to be proposed.
     pub(crate) fn waiting(&self) -> usize {
         self.queue().waiting.len()
     }
 
-    /// Nothing new from here on; what waits still goes.
+    /// Rejects new commands. Queued commands are still proposed.
     pub(crate) fn close(&self) {
         self.queue().closed = true;
         self.wake.notify_one();
     }
 
-    /// Nothing new from here on, and what waits will not go either.
+    /// Rejects new commands and fails the queued ones.
     pub(crate) fn abandon(&self) {
         self.close();
         let waiting = {
@@ -204,7 +206,8 @@ impl Coalescer {
         tell_all(waiting.into_iter().map(|waiting| (waiting.waiter, Err(SubmitError::Stopped))));
     }
 
-    /// This node leads no more, or without a majority: who waits is told where to go, and who is in flight that nobody knows.
+    /// Handles the loss of leadership or quorum. Queued commands fail with [`SubmitError::NotLeader`], and in-flight
+    /// ones with [`SubmitError::Unknown`].
     pub(crate) fn turn_away(&self, leader: Option<u64>) {
         let (waiting, flights) = {
             let mut queue = self.queue();
@@ -212,18 +215,18 @@ impl Coalescer {
             (std::mem::take(&mut queue.waiting), queue.flights.clone())
         };
         tell_all(waiting.into_iter().map(|waiting| (waiting.waiter, Err(SubmitError::NotLeader { leader }))));
-        // WHY: not that nothing changed, even of those that did not reach the log yet: they may still get there.
+        // Even batches that are not in the log yet may still reach it, so their outcome is unknown too.
         flights.iter().for_each(Flight::lose);
     }
 
-    /// Until this is dropped, what comes waits. Whoever is told meanwhile that another node leads was never proposed.
+    /// Pauses proposals until the guard is dropped. A command that fails with `NotLeader` meanwhile was never proposed.
     pub(crate) fn hold(self: &Arc<Self>) -> Hold {
         self.queue().holds += 1;
         Hold(Arc::clone(self))
     }
 
-    /// As [`Coalescer::hold`], and returns when what is in flight has landed, has no space to, or has had its time: nobody's
-    /// outcome shall get lost between two leaders.
+    /// Like [`Coalescer::pause`], but also waits until in-flight batches complete, stall on disk space, or time out.
+    /// This avoids unknown outcomes across a leadership transfer.
     pub(crate) async fn hold_landed(self: &Arc<Self>) -> Hold {
         let hold = self.hold();
         let mut starving = self.log.starving();
@@ -237,7 +240,7 @@ impl Coalescer {
         hold
     }
 
-    /// Returns when no batch is in flight.
+    /// Waits until no batch is in flight.
     pub(crate) async fn landed(&self) {
         loop {
             let idle = self.idle.notified();
@@ -248,7 +251,7 @@ impl Coalescer {
         }
     }
 
-    /// The next batch, when there may be one more in flight; `None` once closed and empty.
+    /// Waits until another batch may be proposed and returns it. Returns `None` once the queue is closed and empty.
     pub(crate) async fn next(self: &Arc<Self>) -> Option<Proposal> {
         loop {
             if let Some(passengers) = self.take() {
@@ -292,7 +295,7 @@ impl Coalescer {
         Some(Passengers { commands, waiters, leaves })
     }
 
-    /// A batch left the log: it is durable, or was turned away.
+    /// Signals that a batch is durable or was rejected, so the next one may be proposed.
     pub(crate) fn log_is_free(&self) {
         let mut queue = self.queue();
         queue.in_log -= 1;
@@ -304,7 +307,7 @@ impl Coalescer {
     }
 }
 
-/// Keeps the queue from being proposed.
+/// Pauses proposals while it exists.
 pub(crate) struct Hold(Arc<Coalescer>);
 
 impl Drop for Hold {
@@ -321,7 +324,7 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    /// The entry's data, and who is to be told when it is applied or turned away.
+    /// Returns the entry's data, and the responder to call when it is applied or rejected.
     pub(crate) fn into_parts(self) -> (Batch, Answer<openraft::raft::ClientWriteResult<Types>>) {
         let batch = Batch::with_flight(self.encoded, self.guard.flight.clone());
         let guard = self.guard;
@@ -337,7 +340,7 @@ impl Proposal {
     }
 }
 
-/// One place in the pipeline; given back when dropped. Whoever still waits then is told.
+/// A slot in the pipeline, released on drop. Any remaining waiters then get an error.
 struct Guard {
     flight: Flight,
     queue: Arc<Coalescer>,
@@ -395,7 +398,7 @@ mod tests {
         let first = queue.take().unwrap();
         assert_eq!(first.commands.len(), BATCH_COMMANDS_MAX);
         assert!(first.commands.iter().enumerate().all(|(at, command)| command.intent.len() == at));
-        assert!(queue.take().is_none(), "one is in the log's hands");
+        assert!(queue.take().is_none(), "one is being flushed");
         queue.log_is_free();
         assert_eq!(queue.take().unwrap().commands.len(), 600 - BATCH_COMMANDS_MAX);
         queue.enqueue(command(1), None, None).map(drop).unwrap();
@@ -412,7 +415,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_queue_refuses_and_a_closed_one_tells_those_who_wait() {
+    async fn full_queue_rejects_and_closed_queue_fails_waiters() {
         let queue = coalescer();
         let mut waiting: Vec<_> =
             (0..QUEUE_COMMANDS_MAX).map(|_| queue.enqueue(command(9), None, None).unwrap()).collect();

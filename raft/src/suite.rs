@@ -1,4 +1,4 @@
-//! openraft's own tests of a log store and a state machine, run on ours.
+//! Runs openraft's storage test suite against this crate's log store and state machine.
 
 use std::io;
 use std::sync::{Arc, mpsc};
@@ -43,7 +43,7 @@ impl StoreBuilder<Types, LogStore, Padded, TempDir> for Builder {
             dir: dir.path().join("log"),
             chance: Arc::new(SeededEntropy::new(5)),
             clock: Arc::new(ManualClock::new(Timestamp(0))),
-            failed: Box::new(|_| {}), // the folder goes away under the running threads
+            failed: Box::new(|_| {}), // the directory is removed while the threads still run
             inline: false,
         };
         let log = Log::open(ground, Options { segment_bytes: 16 << 10, ..Options::default() }).unwrap();
@@ -73,7 +73,8 @@ impl StoreBuilder<Types, LogStore, Padded, TempDir> for Builder {
     }
 }
 
-/// The suite applies entries with gaps before them, which the state database refuses, as no log has any: they are filled.
+/// Fills index gaps with blank entries. The suite applies entries with gaps, which the state database rejects because a
+/// real log has none.
 struct Padded(Machine);
 
 impl RaftStateMachine<Types> for Padded {
@@ -115,6 +116,6 @@ impl RaftStateMachine<Types> for Padded {
 }
 
 #[tokio::test]
-async fn the_librarys_own_suite_passes() {
+async fn passes_openraft_storage_suite() {
     Suite::test_all(Builder).await.unwrap();
 }

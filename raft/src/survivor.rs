@@ -1,7 +1,7 @@
-//! What is left of a cluster on one node when the majority is lost for good, and how that node goes on alone.
+//! Recovery from a permanent loss of quorum, by making one surviving node the only member.
 //!
-//! Only for a node that does not run. What it does no majority agreed to: entries of which others knew and this node did
-//! not are lost, and the others must never come back as members.
+//! The node must be stopped. This bypasses consensus: entries that only other nodes had are lost, and those nodes must
+//! never return as members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,27 +22,28 @@ use crate::options::StartError;
 use crate::roster::{Member, Role};
 use crate::types::{Entry, LogId, Membership, Vote, log_id};
 
-/// Bytes of entries that are applied at once, unless one has more.
+/// Maximum bytes of entries applied at once, unless a single entry is larger.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
-/// Entries that are read at once when the log is searched from its end.
+/// Number of entries read at once when searching the log backwards.
 const SEARCHED_AT_ONCE: u64 = 256;
 
-/// What a node knows that may be the only one left.
+/// A summary of the data on a surviving node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Remains {
-    /// The last entry of its log, whether a majority has it or not. `None`: it has nothing.
+    /// The last entry in its log, committed or not. `None` if the log is empty.
     pub last: Option<Position>,
-    /// The last entry that it knows a majority to have had.
+    /// The last entry that it knows to be committed.
     pub committed: Option<u64>,
     /// The last entry in its state.
     pub applied: Option<u64>,
-    /// When the last command in its log was decided, by the clock of the node that led. `None` if the log holds none.
+    /// The time of the last command in its log, by the clock of the leader at the time. `None` if the log has no
+    /// commands.
     pub at: Option<Timestamp>,
-    /// Who took part by the last membership in its log, itself included.
+    /// The members of the last membership in its log, including itself.
     pub members: Vec<Member>,
 }
 
-/// A node that does not run, opened to be made the only one.
+/// A stopped node, opened for recovery as the only member.
 pub struct Survivor {
     node_id: u64,
     log: Log,
@@ -50,11 +51,11 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Opens the log in `dir` of the node that has the state `store`. Repairs what a crash left at the log's end, and applies
-    /// what is known to be committed, as a start does; changes nothing else. Blocks.
+    /// Opens the log in `dir` of the node whose state is `store`. As at startup, repairs a torn log end and applies the
+    /// entries known to be committed; changes nothing else. Blocks.
     ///
     /// # Errors
-    /// [`StartError`]: log and state are not whole, or not of one node.
+    /// [`StartError`] if the log or the state is damaged, or they are inconsistent with each other.
     pub fn open(
         node_id: u64,
         dir: PathBuf,
@@ -69,7 +70,7 @@ impl Survivor {
         let reader = store.reader()?;
         let applied = reader.meta()?.applied;
         if applied.map(|at| at.index) > log.last().map(|last| last.index) {
-            // A snapshot was put in place and the log does not know yet: a start tells it.
+            // A snapshot was installed but the log was not updated yet. A normal start fixes that.
             let what = "the state is ahead of the log; start the server once, stop it, and try again";
             return Err(StartError::Apart { what: what.to_owned() });
         }
@@ -95,26 +96,26 @@ impl Survivor {
         Ok(Self { node_id, log, remains })
     }
 
-    /// What the node knows.
+    /// Returns a summary of the node's data.
     pub fn remains(&self) -> &Remains {
         &self.remains
     }
 
-    /// Whether it takes part alone already.
+    /// Returns whether the node is already the only member.
     pub fn is_alone(&self) -> bool {
         matches!(&self.remains.members[..], [only] if only.node == self.node_id && only.role == Role::Voter)
     }
 
-    /// Writes into the log that from here on this node is the only member, reached at `address`; with the next start it
-    /// leads, and everything in its log is committed. Nothing happens if it is alone already. Durable when this comes back.
+    /// Durably appends a membership with this node, at `address`, as the only member. At the next start it becomes the
+    /// leader and commits its whole log. Does nothing if it is already the only member.
     ///
     /// # Errors
-    /// It cannot be written; the members may or may not have changed.
+    /// The write failed; the membership may or may not have changed.
     pub fn stand_alone(self, address: &str) -> io::Result<()> {
         if !self.is_alone() {
             let last = self.remains.last.map(to_log_id);
             let voted = self.log.vote().map_or(0, |vote| vote.leader_id.term);
-            // A term that nobody has led: what stands there is nobody else's.
+            // Use a new term, so the entry cannot be confused with another leader's.
             let term = last.map_or(voted, |last: LogId| voted.max(last.leader_id.term)) + 1;
             let members = BTreeMap::from([(self.node_id, BasicNode::new(address))]);
             let membership =
@@ -128,7 +129,7 @@ impl Survivor {
     }
 }
 
-/// Applies what the log knows to be committed and the state lacks.
+/// Applies the committed entries that the state lacks.
 fn catch_up(log: &Log, store: &Store) -> Result<(), StartError> {
     let failed =
         |error: &dyn std::fmt::Display| StartError::Raft(format!("the state cannot be brought up to date: {error}"));
@@ -150,7 +151,7 @@ fn catch_up(log: &Log, store: &Store) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Waits until what `ask` asks of the log is durable.
+/// Runs the log `operation` and blocks until it is durable.
 fn durably(ask: impl FnOnce(Done) -> io::Result<()>) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
     ask(Box::new(move |result| drop(sender.send(result))))?;

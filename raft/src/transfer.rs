@@ -1,7 +1,8 @@
-//! A snapshot on its way: made by the leader from its running state, sent in parts, checked and installed by the follower.
+//! Snapshot transfer. The leader creates a snapshot from its live state and sends it in chunks, and the follower
+//! verifies and installs it.
 //!
-//! The file is made by SQLite from a moment of the running state, beside all reads and writes. A transfer that was cut off
-//! goes on where it stopped, as long as the leader still has the file and its log goes on from there.
+//! SQLite writes the file from a consistent view of the database, concurrently with reads and writes. An interrupted
+//! transfer resumes where it stopped, provided the leader still has the file and the log entries that follow it.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -31,28 +32,28 @@ use crate::machine::Machine;
 use crate::snapshot::SnapshotData;
 use crate::types::{SnapshotMeta, StoredMembership, Types, Vote};
 
-/// Parts that may be on their way.
+/// Maximum number of chunks in flight.
 const PARTS_MAX: u64 = 8;
-/// Bytes that arrive between two flushes. WHY: flushes of the node's log would stand behind more, and a sender that is faster
-/// than this disk has to wait in any case.
+/// Bytes received between flushes. More would delay flushes of the node's log, and a sender that is faster than this
+/// disk has to wait anyway.
 const FLUSH_BYTES: u64 = 8 << 20;
-/// How long either side may say nothing.
+/// Timeout for receiving the next frame, on either side.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// How often a follower that checks and installs says that it is still there.
+/// Interval between a follower's keepalives while it verifies and installs a snapshot.
 const SIGN: Duration = Duration::from_secs(1);
-/// How long a leader keeps a file that nobody is being sent: the next one may need it, or the same again.
+/// Time for which a leader retains an unused snapshot file, in case another follower or a retry needs it.
 const UNUSED_MAX: Duration = Duration::from_secs(30);
-/// How a leader's file begins and ends.
+/// Prefix and suffix of a leader's snapshot file name.
 const OUTGOING: (&str, &str) = ("outgoing-", ".snapshot");
-/// The follower's file while it arrives.
+/// File name of a snapshot that is being received.
 const INCOMING: &str = "incoming.snapshot";
-/// How a follower's file begins and ends when it is whole.
+/// Prefix and suffix of the file name of a fully received snapshot.
 const ARRIVED: (&str, &str) = ("arrived-", ".snapshot");
 
-/// Takes away what an earlier run left in the folder of the state.
+/// Removes snapshot files that a previous run left in the state directory.
 ///
 /// # Errors
-/// The folder cannot be read, or a file not removed.
+/// The directory cannot be read, or a file cannot be removed.
 pub(crate) fn clean(directory: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let name = entry?.file_name();
@@ -65,7 +66,7 @@ pub(crate) fn clean(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A snapshot to be sent. The file goes with it.
+/// A snapshot file to be sent. The file is removed on drop.
 pub(crate) struct SnapshotFile {
     path: PathBuf,
     bytes: u64,
@@ -77,7 +78,7 @@ pub(crate) struct SnapshotFile {
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.path);
-        // What stays is taken away at the next start. A large file takes its time to go.
+        // Removing a large file is slow. Leftovers are removed at the next start.
         let remove = move || drop(std::fs::remove_file(path));
         match Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(remove)),
@@ -86,15 +87,16 @@ impl Drop for SnapshotFile {
     }
 }
 
-/// Makes sure that `node` would take a snapshot now: for one that is away none is made, and no log kept.
+/// Checks that `node` would accept a snapshot now, so that no snapshot is created and no log is retained for a node
+/// that is down.
 ///
 /// # Errors
-/// It cannot be reached, or does not want this one.
+/// The peer is unreachable or rejects this node.
 pub(crate) async fn reach(board: &Board, node: u64, address: &str) -> io::Result<()> {
     connect(board.dialer(), address, board.hello(node, Lane::Snapshot)).await.map(drop)
 }
 
-/// Makes snapshots to be sent; one at a time, and one for all who need one now.
+/// Creates snapshot files one at a time, and shares them between concurrent transfers.
 pub(crate) struct Outgoing {
     log: Log,
     number: AtomicU64,
@@ -102,15 +104,16 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// None made yet.
+    /// Creates an instance with no snapshot file.
     pub(crate) fn new(log: Log) -> Self {
         Self { log, number: AtomicU64::new(0), last: Arc::default() }
     }
 
-    /// A snapshot of `store` up to `index` or further: the last one, if somebody still has it and the log goes on from there.
+    /// Returns a snapshot of `store` that includes `index`. Reuses the last one if it still exists and the log
+    /// continues from it.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// The snapshot cannot be created.
     pub(crate) async fn file(&self, store: &Store, index: u64) -> io::Result<Arc<SnapshotFile>> {
         let mut last = Arc::clone(&self.last).lock_owned().await;
         let is_enough =
@@ -121,12 +124,12 @@ impl Outgoing {
         keep_reserve(
             &self.log,
             store.file_bytes().map_err(io::Error::other)?,
-            "make the snapshot that a member needs",
+            "create a snapshot for a member",
         )?;
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let path = store.directory().join(format!("{}{number}{}", OUTGOING.0, OUTGOING.1));
         let store = store.clone();
-        // A task of its own, which has the turn: whoever asked may give up meanwhile, and asks again.
+        // Use a separate task that owns the lock, because the caller may be cancelled and retry.
         let making = tokio::spawn(async move {
             let made = spawn_blocking(move || make(&store, path)).await.map_err(io::Error::other)?;
             let file = Arc::new(made?);
@@ -142,12 +145,13 @@ impl Outgoing {
     }
 }
 
-/// Makes sure that there is room for `bytes`, to do `what`. WHY: without its reserve this node takes no writes.
+/// Checks that `bytes` are free for the operation `what`, in addition to the reserve without which this node rejects
+/// writes.
 fn keep_reserve(log: &Log, bytes: u64, what: &str) -> io::Result<()> {
     if log.has_room(bytes)? {
         return Ok(());
     }
-    tracing::error!("there is no room to {what}: free at least {} MiB", bytes.div_ceil(1 << 20));
+    tracing::error!("not enough disk space to {what}: free at least {} MiB", bytes.div_ceil(1 << 20));
     Err(io::ErrorKind::StorageFull.into())
 }
 
@@ -171,10 +175,11 @@ fn hash(path: &Path) -> io::Result<(u64, [u8; 32])> {
 }
 
 impl SnapshotFile {
-    /// Sends it to `node`. Returns the node's vote once it is installed there, or was not needed.
+    /// Sends the snapshot to `node`. Returns that node's vote once it has installed the snapshot or found it
+    /// unnecessary.
     ///
     /// # Errors
-    /// The node cannot be reached, the link broke, or what arrived is not what was sent.
+    /// The node is unreachable, the link broke, or the snapshot arrived corrupted.
     pub(crate) async fn send(&self, board: &Board, node: u64, address: &str, vote: Vote) -> io::Result<Vote> {
         let mut wire = connect(board.dialer(), address, board.hello(node, Lane::Snapshot)).await?;
         board.transit().keep(node, self.index);
@@ -205,12 +210,12 @@ impl SnapshotFile {
         wire.ask(Kind::Finish, 0, &[]);
         match Installed::decode(&answer(&mut wire, Kind::Finish).await?).ok_or_else(broken)? {
             Installed::Yes(vote) => Ok(vote),
-            Installed::Broken => Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot did not arrive whole")),
+            Installed::Broken => Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot was corrupted in transfer")),
         }
     }
 }
 
-/// The body of the next answer, which must be to a question of `kind`. Signs of life count as such.
+/// Returns the body of the next response, which must be of `kind`. Keepalives are skipped and reset the timeout.
 async fn answer(wire: &mut Wire, kind: Kind) -> io::Result<Bytes> {
     loop {
         match next(wire).await? {
@@ -229,27 +234,28 @@ fn broken() -> io::Error {
     io::ErrorKind::InvalidData.into()
 }
 
-/// Takes snapshots in, one at a time.
+/// Receives snapshots, one at a time.
 pub(crate) struct Receiver {
     log: Log,
     directory: PathBuf,
     options: keyward_storage::Options,
     number: AtomicU64,
-    /// What has arrived of which one.
+    /// The offer of the partly received snapshot, and the number of bytes received.
     arrived: Arc<Mutex<Option<(Offer, u64)>>>,
 }
 
 impl Receiver {
-    /// Nothing arrived. Files go to `directory`, which is the state's.
+    /// Creates a receiver that stores files in `directory`, the state directory.
     pub(crate) fn new(log: Log, directory: &Path) -> Self {
         let (number, arrived) = (AtomicU64::new(0), Arc::default());
         Self { log, directory: directory.to_owned(), options: keyward_storage::Options::default(), number, arrived }
     }
 
-    /// Takes one snapshot from `wire`, and installs it.
+    /// Receives one snapshot from `wire` and installs it.
     ///
     /// # Errors
-    /// The link broke, or the disk failed, or has no room. What arrived is kept for the next attempt, if there is room.
+    /// The link broke, or the disk failed or is full. Received data is retained for the next attempt unless the disk is
+    /// full.
     pub(crate) async fn receive(&self, raft: &Raft<Types, Machine>, mut wire: Wire) -> io::Result<()> {
         let frame = next(&mut wire).await?;
         let offer = (frame.kind == Kind::Offer && !frame.is_answer).then(|| Offer::decode(&frame.body)).flatten();
@@ -262,7 +268,7 @@ impl Receiver {
         let mut arrived = Arc::clone(&self.arrived).lock_owned().await;
         let have =
             arrived.filter(|(of, _)| of.hash == offer.hash && of.bytes == offer.bytes).map_or(0, |(_, have)| have);
-        let taken = match keep_reserve(&self.log, offer.bytes.saturating_sub(have), "take the leader's snapshot") {
+        let taken = match keep_reserve(&self.log, offer.bytes.saturating_sub(have), "receive the leader's snapshot") {
             Ok(()) => {
                 wire.answer(Kind::Offer, frame.id, &Bid::From(have).encode());
                 self.take_parts(&mut wire, &mut arrived, offer, have).await
@@ -275,11 +281,11 @@ impl Receiver {
         }
         let finish = taken?;
         *arrived = None;
-        // A name of its own: the next transfer must not write into a file that is being installed.
+        // Use a unique name, so that the next transfer cannot write to a file that is being installed.
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let incoming = self.directory.join(INCOMING);
         let path = self.directory.join(format!("{}{number}{}", ARRIVED.0, ARRIVED.1));
-        // A task of its own: a link that ends must not leave a file behind, nor take it from who is installing it.
+        // Use a separate task, so that a closed link neither leaves the file behind nor removes it during installation.
         let installing = install(raft.clone(), self.log.clone(), (incoming, path), offer, self.options, arrived);
         let installing = tokio::spawn(installing);
         let installed = async { installing.await.map_err(io::Error::other)? };
@@ -288,7 +294,7 @@ impl Receiver {
         wire.flush().await
     }
 
-    /// Writes parts to the file until the sender says that there are no more.
+    /// Writes chunks to the file until the sender signals the end.
     async fn take_parts(
         &self,
         wire: &mut Wire,
@@ -329,7 +335,7 @@ impl Receiver {
     }
 }
 
-/// Checks what arrived at `incoming`, and hands it to the library under the name `path`. It has the turn to receive.
+/// Renames `incoming` to `path`, verifies it, and passes it to openraft, all while holding the receive lock.
 async fn install(
     raft: Raft<Types, Machine>,
     log: Log,
@@ -340,17 +346,17 @@ async fn install(
 ) -> io::Result<Installed> {
     tokio::fs::rename(incoming, &path).await?;
     let installed = examine_and_install(&raft, &log, &path, offer, options).await;
-    // It is still there if it was not sound, or not needed.
+    // The file still exists if it was invalid or not needed.
     drop(tokio::fs::remove_file(&path).await);
     drop(turn);
     installed
 }
 
-/// Installs the snapshot at `path` if it is what was offered and the node needs it. When this returns, a leader may count on all
-/// of its entries.
+/// Installs the snapshot at `path` if it matches the offer and the node needs it. After that, the leader may rely on
+/// all its entries being durable here.
 ///
 /// # Errors
-/// The disk failed, or the node stops.
+/// The disk failed, or the node is stopping.
 pub(crate) async fn examine_and_install(
     raft: &Raft<Types, Machine>,
     log: &Log,
@@ -364,12 +370,12 @@ pub(crate) async fn examine_and_install(
     let last = meta.last_log_id;
     let snapshot = Snapshot { meta, snapshot: SnapshotData::File(path.to_owned()) };
     let response = raft.install_full_snapshot(offer.vote, snapshot).await.map_err(io::Error::other)?;
-    // WHY: a node that knows all of it to be committed does not need it, and the library says so at once. But its own entries may
-    // still wait for the disk, and the leader counts on them from now on.
+    // If the node already knows all these entries to be committed, openraft skips the snapshot and returns immediately.
+    // But the local entries may not be flushed yet, and the leader relies on them from now on.
     if let Some(last) = last {
         log.durable(last.index).await?;
     }
-    // A leader that came after may have put others in their place.
+    // A later leader may have overwritten the entries.
     let newer = log.vote().filter(|now| *now > response.vote);
     Ok(Installed::Yes(newer.unwrap_or(response.vote)))
 }
@@ -386,7 +392,7 @@ fn examine(path: &Path, offer: Offer, options: &keyward_storage::Options) -> io:
     Ok(SnapshotMeta { last_log_id: held.meta.applied.map(to_log_id), last_membership })
 }
 
-/// Waits for `work` and shows the other side meanwhile that somebody is there.
+/// Awaits `work`, sending keepalives to the peer meanwhile.
 async fn with_signs<T>(wire: &mut Wire, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let mut work = std::pin::pin!(work);
     let mut tick = tokio::time::interval(SIGN);

@@ -1,14 +1,14 @@
-//! Snapshots on their way, and the log that whoever gets one needs next.
+//! Retains the log entries that the receiver of a snapshot will need next.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long the log is kept for a member after something was last heard of its snapshot: it is made, sent, checked and
-/// installed, and a transfer that was cut is taken up again.
+/// Time for which the log is retained after the last progress of a member's snapshot. It covers creating, sending,
+/// verifying and installing the snapshot, and resuming an interrupted transfer.
 const KEPT_MAX: Duration = Duration::from_secs(60);
 
-/// For whom the log is kept, and from where on.
+/// The members for which the log is retained, and the index from which each needs it.
 #[derive(Default)]
 pub(crate) struct Transit(Mutex<BTreeMap<u64, Kept>>);
 
@@ -23,12 +23,12 @@ impl Transit {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A snapshot up to the entry `index` is on its way to `node`.
+    /// Records that a snapshot up to entry `index` is being sent to `node`.
     pub(crate) fn keep(&self, node: u64, index: u64) {
         self.kept().insert(node, Kept { index, until: Instant::now() + KEPT_MAX });
     }
 
-    /// `node` has the log up to the entry `upto`.
+    /// Records that `node` has the log up to entry `upto`.
     pub(crate) fn arrived(&self, node: u64, upto: u64) {
         let mut kept = self.kept();
         if kept.get(&node).is_some_and(|kept| kept.index < upto) {
@@ -36,7 +36,7 @@ impl Transit {
         }
     }
 
-    /// The entry after which the log shall stay; `None` if nobody needs it.
+    /// Returns the index after which the log must be retained, or `None` if no member needs it.
     pub(crate) fn first(&self) -> Option<u64> {
         let mut kept = self.kept();
         let now = Instant::now();
@@ -50,14 +50,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_is_kept_until_all_who_need_it_have_more() {
+    fn retains_log_until_all_receivers_are_past_their_snapshot() {
         let transit = Transit::default();
         assert_eq!(transit.first(), None);
         transit.keep(2, 7);
         transit.keep(3, 9);
         assert_eq!(transit.first(), Some(7));
         transit.arrived(2, 7);
-        assert_eq!(transit.first(), Some(7), "it has the snapshot, and needs what comes next");
+        assert_eq!(transit.first(), Some(7), "the member has the snapshot and still needs the following entries");
         transit.arrived(2, 8);
         assert_eq!(transit.first(), Some(9));
         transit.arrived(3, 12);

@@ -1,4 +1,4 @@
-//! The words of the consensus library, with our types in their places.
+//! The openraft type configuration and its aliases.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use openraft::BasicNode;
 use crate::answer::Answer;
 use crate::flight::Flight;
 
-/// Our types for openraft. Nothing of openraft's own goes to disk: `log::record` has the encodings.
+/// The openraft type configuration. No openraft serialisation is stored on disk: `log::record` defines the encodings.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Types;
 
@@ -36,23 +36,23 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// Term, leader and index: which entry.
+/// The ID of an entry: term, leader and index.
 pub type LogId = openraft::type_config::alias::LogIdOf<Types>;
-/// Term, candidate and whether it won.
+/// A vote: term, candidate, and whether a quorum granted it.
 pub type Vote = openraft::type_config::alias::VoteOf<Types>;
-/// One place in the log.
+/// A log entry.
 pub type Entry = openraft::type_config::alias::EntryOf<Types>;
-/// What an entry carries.
+/// The payload of an entry.
 pub type Payload = openraft::type_config::alias::PayloadOf<Types>;
-/// Who takes part.
+/// The cluster membership.
 pub type Membership = openraft::Membership<u64, BasicNode>;
 
-/// Who takes part, and which entry says so.
+/// A membership with the ID of its log entry.
 pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
-/// How far a snapshot reaches.
+/// The last log ID and the membership of a snapshot.
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
 
-/// The log id of `index` by the leader `node` of `term`.
+/// Builds the ID of entry `index`, written by leader `node` in `term`.
 pub fn log_id(term: u64, node: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term, node_id: node }, index)
 }
@@ -65,12 +65,12 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// A batch that came from elsewhere: nobody here waits for it.
+    /// Creates a batch without local waiters, such as one received from the leader.
     pub fn new(bytes: Bytes) -> Self {
         Self { bytes, flight: Flight::default() }
     }
 
-    /// A batch with those who wait for it.
+    /// Creates a batch with local waiters.
     pub(crate) fn with_flight(bytes: Bytes, flight: Flight) -> Self {
         Self { bytes, flight }
     }
@@ -80,7 +80,7 @@ impl Batch {
         &self.bytes
     }
 
-    /// Those who wait, and the commands as they were before they were encoded.
+    /// Returns the handle to the waiters and the unencoded commands.
     pub(crate) fn flight(&self) -> &Flight {
         &self.flight
     }

@@ -1,15 +1,15 @@
-//! Histograms by powers of two: what openraft needs of the crate of this name, without its tables.
+//! Power-of-two histograms: the subset of the `base2histogram` crate that openraft uses, without its lookup tables.
 //!
-//! A value falls into the class of its highest bit, and a percentile is the largest value of a class: right to a factor
-//! of two, in half a kilobyte.
+//! A value is counted in the bucket of its highest set bit, and a percentile is reported as the upper bound of a
+//! bucket. Results are accurate to a factor of two, and a histogram takes half a kilobyte.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Class 0 is the value 0, class `n` the values with `n` bits.
+/// Number of buckets. Bucket 0 holds the value 0, bucket `n` the values with `n` bits.
 const CLASSES: usize = u64::BITS as usize + 1;
 
-/// Counts values by the number of their bits. `T` is there because openraft names it.
+/// A histogram of values by bit length. `T` exists only because openraft names it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: [u64; CLASSES],
@@ -17,7 +17,7 @@ pub struct Histogram<T = ()> {
 }
 
 impl<T> Histogram<T> {
-    /// No values yet.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Self { counts: [0; CLASSES], of: PhantomData }
     }
@@ -33,12 +33,12 @@ impl<T> Histogram<T> {
         *class = class.saturating_add(times);
     }
 
-    /// How many values there were.
+    /// Returns the number of recorded values.
     pub fn total(&self) -> u64 {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The usual percentiles; zeros if there were no values.
+    /// Returns the common percentiles, all zero if the histogram is empty.
     pub fn percentile_stats(&self) -> PercentileStats {
         let samples = self.total();
         let at = |per_mille: u64| {
@@ -57,7 +57,7 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// The largest value of the class that holds the value number `rank` in order.
+    /// Returns the upper bound of the bucket that holds the value at `rank` in sorted order.
     fn at_rank(&self, rank: u64) -> u64 {
         let mut below = 0u64;
         let class = self.counts.iter().position(|count| {
@@ -83,7 +83,7 @@ impl<T> fmt::Debug for Histogram<T> {
     }
 }
 
-/// Percentiles of a histogram: of the values, so many per hundred are at most this large.
+/// Percentiles of a histogram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PercentileStats {
     pub samples: u64,
@@ -104,17 +104,17 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Named histograms, shown one on a line.
+/// Named histograms, displayed one per line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AsciiChart(Vec<(String, Histogram)>);
 
 impl AsciiChart {
-    /// None yet.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With one more.
+    /// Adds a named histogram.
     pub fn add(mut self, name: impl Into<String>, histogram: Histogram) -> Self {
         self.0.push((name.into(), histogram));
         self
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_right_to_a_factor_of_two() {
+    fn percentiles_are_accurate_to_a_factor_of_two() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats().p99, 0);
         for value in 0..1000 {

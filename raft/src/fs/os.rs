@@ -1,6 +1,7 @@
-//! The operating system's files. What is appended, and what is written in whole aligned blocks, goes past the page cache
-//! where the file system allows it: a flush then is one write and the device's own flush, and nothing is left to be
-//! written in one burst later.
+//! The real file system.
+//!
+//! Appends and writes of whole aligned blocks use direct I/O where it is supported. A flush is then one write plus the
+//! device's own flush, and leaves no dirty pages to be written back in a burst later.
 
 use std::fs;
 use std::io;
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{File, Fs, Open};
 
-/// What direct writes are aligned to, in the file and in memory: no device asks for more.
+/// Alignment of direct writes, in the file and in memory. No device requires more.
 const BLOCK: usize = 4096;
 
 /// The operating system's files.
@@ -55,19 +56,19 @@ struct OsFile {
     direct: Option<Mutex<Direct>>,
 }
 
-/// The way past the page cache.
+/// The file opened for direct I/O.
 struct Direct {
     file: fs::File,
-    /// Where the last append ended, and the bytes of the block in which it did.
+    /// The end offset of the last append, and the bytes of its last partial block.
     end: u64,
     tail: Vec<u8>,
-    /// Room for an aligned copy.
+    /// Buffer for an aligned copy.
     room: Vec<u8>,
-    /// The file's length when last asked: it never shrinks.
+    /// The cached file length. The file never shrinks.
     length: u64,
 }
 
-/// `None` where the file system has no such way (some in memory, some over a network).
+/// Opens `path` for direct I/O. Returns `None` if that is unsupported, as on some in-memory and network file systems.
 fn direct(path: &Path) -> Option<Direct> {
     let flag = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).ok()?;
     let file = fs::OpenOptions::new().write(true).custom_flags(flag).open(path).ok()?;
@@ -122,7 +123,8 @@ impl File for OsFile {
 }
 
 impl Direct {
-    /// Writes `bytes` at `offset` in whole blocks; false if the file ends before its last block does.
+    /// Writes `bytes` at `offset` in whole blocks. Returns `false` if the last block would extend past the end of the
+    /// file.
     fn append(&mut self, file: &fs::File, offset: u64, bytes: &[u8]) -> io::Result<bool> {
         let lead = usize::try_from(offset % BLOCK as u64).unwrap_or_default();
         let start = offset - lead as u64;
@@ -137,7 +139,7 @@ impl Direct {
             self.tail.resize(lead, 0);
             file.read_exact_at(&mut self.tail, start)?;
         }
-        // Not known any more, should the write fail.
+        // Invalidate the cached tail in case the write fails.
         self.end = u64::MAX;
         self.room.clear();
         self.room.reserve(size + BLOCK);
@@ -165,8 +167,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn appends_of_any_size_stand_where_they_belong() {
-        // Beside the build's files: a folder in memory may have no way past the page cache.
+    fn appends_of_any_size_are_written_at_their_offset() {
+        // Use the crate's directory, because an in-memory temporary directory may not support direct I/O.
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         let path = dir.path().join("file");
         let length = (1 << 20) + 77;
@@ -177,7 +179,7 @@ mod tests {
         }
         let mut at = 0;
         for (round, size) in [1, 4095, 1, 52, 4096, 8192, 3, 70_000, 12_288, 5000].into_iter().cycle().enumerate() {
-            // Opened anew now and then: what the last block holds must be found.
+            // Reopen periodically, so that the last partial block has to be read back.
             let file = OsFs.open(&path, Open::Existing).unwrap();
             for _ in 0..3 {
                 let size = size.min(length - at);

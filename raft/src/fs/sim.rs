@@ -1,5 +1,5 @@
-//! A file system in memory that keeps what is durable apart from what is merely written, counts every step that
-//! changes something, and can lose power at any of them.
+//! An in-memory file system that tracks durable and unsynced data separately, counts every mutating step, and can lose
+//! power at any of them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,23 +10,23 @@ use keyward_model::{Entropy, SeededEntropy};
 
 use super::{File, Fs, Open};
 
-/// What a power cut leaves of the bytes that were written but not yet durable.
+/// The unsynced data that survives a power cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
     /// Nothing.
     All,
-    /// The writes in their order up to a random byte.
+    /// The writes in order, up to a random byte.
     Suffix,
     /// A random choice of 512-byte sectors, in no order.
     Sectors,
 }
 
-/// An error to be given at a step instead of doing it.
+/// A fault to inject in place of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// The device answers with EIO; what was being made durable may be lost.
+    /// The device returns EIO, and data being synced may be lost.
     Io,
-    /// No step after this one does anything, this one included: the power is gone.
+    /// Power is lost: this step and all later ones fail.
     PowerCut,
 }
 
@@ -46,7 +46,7 @@ struct State {
     capacity: Option<u64>,
 }
 
-/// A change of names that is not durable yet.
+/// A directory change that is not yet durable.
 #[derive(Clone, Debug)]
 enum Naming {
     New(PathBuf, usize),
@@ -72,7 +72,7 @@ impl SimFs {
         self.state().steps
     }
 
-    /// Lets `fault` happen at step number `step` (the first is 0).
+    /// Injects `fault` at step number `step`, counting from 0.
     pub fn fail_at(&self, step: u64, fault: Fault) {
         self.state().fault = Some((step, fault));
     }
@@ -82,7 +82,7 @@ impl SimFs {
         self.state().capacity = capacity;
     }
 
-    /// The file system as it is found after a power cut now: `loss` decides what becomes of bytes that were not durable.
+    /// Returns the file system as it would be after a power cut now. `loss` selects which unsynced data survives.
     pub fn after_crash(&self, loss: Loss, seed: u64) -> Self {
         let chance = SeededEntropy::new(seed);
         let state = self.state();
@@ -108,7 +108,7 @@ impl SimFs {
         })))
     }
 
-    /// The file system as it is found after its user was killed now: all that was written is there, durable or not.
+    /// Returns the file system as it would be after the process is killed now: all writes are visible, durable or not.
     pub fn after_kill(&self) -> Self {
         let state = self.state();
         Self(Arc::new(Mutex::new(State {
@@ -121,7 +121,7 @@ impl SimFs {
         })))
     }
 
-    /// Overwrites bytes of a file behind everyone's back, durably: damage.
+    /// Durably overwrites bytes of a file to simulate corruption.
     pub fn damage(&self, path: &Path, offset: usize, bytes: &[u8]) {
         let mut state = self.state();
         if let Some(node) = state.names.get(path).copied().and_then(|id| state.nodes.get_mut(id)) {
@@ -142,7 +142,7 @@ impl SimFs {
 }
 
 impl State {
-    /// Counts a step and gives the fault that is due at it.
+    /// Counts a step and returns the fault scheduled for it, if any.
     fn step(&mut self) -> Result<(), Fault> {
         if self.dead {
             return Err(Fault::PowerCut);
@@ -324,7 +324,7 @@ impl File for SimFile {
         if let Some(node) = state.nodes.get_mut(self.node) {
             match fate {
                 Ok(()) => node.durable = node.now.clone(),
-                // As the kernel does it: the pages count as clean from now on, and a second sync would say all is well.
+                // Like the kernel, mark the pages clean, so a second sync would report success.
                 Err(Fault::Io) => {}
                 Err(Fault::PowerCut) => return Err(error(Fault::PowerCut)),
             }

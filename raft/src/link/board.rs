@@ -1,4 +1,4 @@
-//! All links of a node: those it made and those that came in, one of each lane per node.
+//! The table of a node's outbound and inbound links, one per peer and lane in each direction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,14 +13,14 @@ use super::message::{Hello, Lane, VERSION, VERSION_MIN};
 use crate::transit::Transit;
 use crate::types::{LogId, Vote};
 
-/// The links of a node. Lives on the raft thread.
+/// A node's links. Used on the raft thread.
 pub(crate) struct Board {
     node_id: u64,
     dialer: Arc<dyn Dialer>,
     beat: Duration,
     transit: Arc<Transit>,
     state: Mutex<State>,
-    /// This node was removed.
+    /// Notified when this node has been removed.
     removed: Notify,
 }
 
@@ -28,34 +28,34 @@ pub(crate) struct Board {
 struct State {
     /// Members and their addresses.
     book: BTreeMap<u64, String>,
-    /// The index of the membership that says so.
+    /// The log index of the membership in `addresses`.
     membership_index: u64,
-    /// Who was a member and is no more, as far as this node has seen.
+    /// Nodes that this node has seen leave the membership.
     departed: BTreeSet<u64>,
-    /// Members by the last membership that was known to be committed.
+    /// The members of the last membership known to be committed.
     settled: Option<BTreeSet<u64>>,
-    /// Who was removed, as the state says.
+    /// Nodes that the state machine records as removed.
     gone: BTreeSet<u64>,
-    /// Of those and of others, who was removed for good: no membership needs it any more.
+    /// Nodes that are permanently removed: no membership needs them any more.
     removed: BTreeSet<u64>,
-    /// What members acknowledged to this leader.
+    /// The log position that each member has acknowledged to this leader.
     acknowledged: BTreeMap<u64, Acknowledged>,
     made: BTreeMap<(u64, Lane), (String, Link)>,
     taken: BTreeMap<(u64, Lane), AbortHandle>,
 }
 
-/// How far a member's log reaches by its own word.
+/// The log position that a member has acknowledged.
 #[derive(Clone, Copy)]
 struct Acknowledged {
-    /// Of the leader that it was said to.
+    /// The vote of the leader that received the acknowledgement.
     vote: Vote,
     upto: LogId,
-    /// It went back on its word, and that was reported.
+    /// The member lost acknowledged entries, and this has been logged.
     broken: bool,
 }
 
 impl Board {
-    /// No links yet.
+    /// Creates an empty table.
     pub(crate) fn new(node_id: u64, dialer: Arc<dyn Dialer>, beat: Duration, transit: Arc<Transit>) -> Self {
         Self { node_id, dialer, beat, transit, state: Mutex::default(), removed: Notify::new() }
     }
@@ -64,12 +64,12 @@ impl Board {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How to reach other nodes.
+    /// Returns the dialer for other nodes.
     pub(crate) fn dialer(&self) -> &dyn Dialer {
         &*self.dialer
     }
 
-    /// The greeting for `node`.
+    /// Builds the handshake message for node `to`.
     pub(crate) fn hello(&self, to: u64, lane: Lane) -> Hello {
         let state = self.state();
         let member_since = if state.book.contains_key(&self.node_id) { state.membership_index } else { 0 };
@@ -77,8 +77,8 @@ impl Board {
         Hello { versions: (VERSION_MIN, VERSION), lane, from: self.node_id, to, member_since }
     }
 
-    /// The link of `lane` to `node`, which is where the members' book says, or else at `address`. `None` if it is known
-    /// nowhere, or was removed.
+    /// Returns the link to `node` on `lane`, using its membership address or else `address`. Returns `None` if there is
+    /// no address or the node was removed.
     pub(crate) fn link(self: &Arc<Self>, node: u64, lane: Lane, address: Option<&str>) -> Option<Link> {
         let address = self.address(node, address)?;
         let mut state = self.state();
@@ -101,16 +101,18 @@ impl Board {
         Some(link)
     }
 
-    /// Where `node` is: where the members' book says, or else at `otherwise`.
+    /// Returns the membership address of `node`, or else `fallback`.
     pub(crate) fn address(&self, node: u64, otherwise: Option<&str>) -> Option<String> {
         let state = self.state();
         let address = state.book.get(&node).map(String::as_str).or(otherwise)?;
         (!state.departed.contains(&node)).then(|| address.to_owned())
     }
 
-    /// Whether a link from `node` is welcome: it is a member; or this node knows no members; or the other knows of a newer
-    /// membership, by which it is one. A node that was removed knows only of an older one; whatever it says, once the state
-    /// tells of its removal only the membership here counts.
+    /// Returns whether to accept a link from `node`.
+    ///
+    /// A link is accepted if `node` is a member, if this node knows no members, or if `node` claims a newer membership
+    /// that includes it; a removed node has only an older one. Once the state machine records the removal, its claim is
+    /// ignored and only the local membership counts.
     pub(crate) fn admits(&self, node: u64, member_since: u64) -> bool {
         let state = self.state();
         let may_be_news = || state.book.is_empty() || member_since > state.membership_index;
@@ -118,17 +120,18 @@ impl Board {
         is_member && !state.departed.contains(&node) && !state.removed.contains(&node)
     }
 
-    /// Snapshots that are on their way.
+    /// Returns the log retention for snapshot transfers.
     pub(crate) fn transit(&self) -> &Transit {
         &self.transit
     }
 
-    /// Whether `node` was removed for good.
+    /// Returns whether `node` is permanently removed.
     pub(crate) fn was_removed(&self, node: u64) -> bool {
         self.state().removed.contains(&node)
     }
 
-    /// Notes that the state says that `node` was removed: for good, unless a membership may still need it.
+    /// Notes that the state machine records `node` as removed. This is permanent unless a membership may still need the
+    /// node.
     pub(crate) fn mark_removed(&self, node: u64) {
         let mut state = self.state();
         state.gone.insert(node);
@@ -137,12 +140,12 @@ impl Board {
         }
     }
 
-    /// Returns when this node was removed.
+    /// Waits until this node has been removed.
     pub(crate) async fn removed(&self) {
         self.removed.notified().await;
     }
 
-    /// Notes that `node` has the log up to `upto`, by its word to the leader of `vote`.
+    /// Records that `node` acknowledged the log up to `upto` to the leader of `vote`.
     pub(crate) fn acknowledge(&self, node: u64, vote: Vote, upto: LogId) {
         self.transit.arrived(node, upto.index);
         let mut state = self.state();
@@ -153,8 +156,8 @@ impl Board {
         said.upto = said.upto.max(upto);
     }
 
-    /// Whether `node`, which now lacks `entry`, had acknowledged it to the same leader. Such a node counts for nothing: what
-    /// it said was durable is gone, or another one uses its name.
+    /// Returns whether `node`, which now lacks `entry`, had acknowledged it to the same leader. Such a node cannot be
+    /// trusted: it has lost durable data, or another process is using its ID.
     pub(crate) fn went_back(&self, node: u64, vote: Vote, entry: LogId) -> bool {
         let mut state = self.state();
         let Some(said) = state.acknowledged.get_mut(&node).filter(|said| said.vote == vote && said.upto >= entry)
@@ -165,14 +168,14 @@ impl Board {
             tracing::error!(
                 node = format!("{node:016x}"),
                 index = entry.index,
-                "a node lacks log entries that it had acknowledged: its data folder was put back to an older state, or \
-                 copied and started twice; it gets nothing more: remove it, and let it join anew with an empty folder"
+                "a node lacks log entries that it had acknowledged: its data directory was restored to an older state, or \
+                 copied and started twice; replication to it has stopped: remove it, and rejoin it with an empty data directory"
             );
         }
         true
     }
 
-    /// Notes a link that came in, and ends the one that it replaces.
+    /// Registers an inbound link and closes the one it replaces.
     pub(crate) fn take(&self, node: u64, lane: Lane, task: AbortHandle) {
         let mut state = self.state();
         for ((_, _), (_, link)) in state.made.range((node, Lane::Log)..=(node, Lane::Snapshot)) {
@@ -183,15 +186,15 @@ impl Board {
         }
     }
 
-    /// Whether a link that `node` made for consensus is open.
+    /// Returns whether an inbound log or heartbeat link from `node` is open.
     pub(crate) fn hears(&self, node: u64) -> bool {
         let state = self.state();
         let mut links = state.taken.range((node, Lane::Log)..=(node, Lane::Beat));
         links.any(|(_, task)| !task.is_finished())
     }
 
-    /// Notes who the members are, and ends the links of those who were and are no more. What is not `settled`, committed,
-    /// may be taken back.
+    /// Updates the membership and closes the links of former members. A membership that is not `committed` may be
+    /// rolled back.
     pub(crate) fn keep(&self, book: BTreeMap<u64, String>, membership_index: u64, settled: bool) {
         let mut state = self.state();
         if settled {
@@ -208,7 +211,7 @@ impl Board {
             state.close(node);
             state.departed.insert(node);
         }
-        // A membership that was not committed may have been taken back, and may come again.
+        // An uncommitted membership may have been rolled back, and may be proposed again.
         state.departed.retain(|node| !book.contains_key(node));
         let readdressed: Vec<(u64, Lane)> = state
             .made
@@ -248,24 +251,24 @@ mod tests {
     }
 
     #[test]
-    fn whoever_knows_of_a_newer_membership_is_welcome() {
+    fn admits_node_with_newer_membership() {
         let board = board();
-        assert!(board.admits(2, 0), "this node knows nobody");
+        assert!(board.admits(2, 0), "this node knows no members");
         board.keep(book(&[1, 3]), 7, false);
         assert!(board.admits(3, 0) && board.admits(2, 8));
-        assert!(!board.admits(2, 7), "by an older one it was a member");
+        assert!(!board.admits(2, 7), "it was a member only in an older membership");
     }
 
     #[test]
-    fn a_removed_node_is_let_in_by_a_membership_here_alone() {
+    fn admits_removed_node_only_by_local_membership() {
         let board = board();
         board.keep(book(&[1, 2, 3]), 7, false);
         board.mark_removed(2);
         board.mark_removed(4);
-        assert!(board.admits(2, 0), "a membership that is not settled may need its word");
-        assert!(!board.admits(4, u64::MAX) && !board.was_removed(4), "its own word for it is none");
+        assert!(board.admits(2, 0), "an uncommitted membership may need its vote");
+        assert!(!board.admits(4, u64::MAX) && !board.was_removed(4), "its own claim is ignored");
         board.keep(book(&[1, 3]), 8, true);
         assert!(!board.admits(2, u64::MAX));
-        assert!(board.was_removed(2) && board.was_removed(4), "nothing needs them any more");
+        assert!(board.was_removed(2) && board.was_removed(4), "no membership needs them any more");
     }
 }

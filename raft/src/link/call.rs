@@ -1,7 +1,7 @@
-//! An outgoing link: questions go out in order, many at a time; answers find their way back by number.
+//! An outbound link. Requests are pipelined in order, and responses are matched to them by ID.
 //!
-//! The connection is made when there is something to say, and made again after a pause when it broke. Whoever asks while
-//! nobody can be reached is told so at once: a dead node costs no time and next to no work.
+//! The connection is opened on first use and reopened after a backoff if it breaks. Requests made during the backoff
+//! fail immediately, so a dead node causes no delay and almost no work.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -21,30 +21,31 @@ use super::Dialer;
 use super::frame::{Kind, Wire};
 use super::message::{Hello, VERSION, VERSION_MIN, Welcome};
 
-/// How long dialling and the greeting may take together.
+/// Timeout for dialling and the handshake together.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// The pause after the first failure; it doubles with each.
+/// Backoff after the first failure. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The longest pause.
+/// Maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// Questions that may wait for a place on the wire.
+/// Maximum number of requests queued for sending.
 const WAITING_MAX: usize = 256;
-/// Questions that may be unanswered.
+/// Maximum number of requests awaiting a response.
 const OPEN_MAX: usize = 1024;
-/// Bytes that may wait on the wire before the next question is taken.
+/// Unsent bytes above which no more requests are taken from the queue.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
-/// Heartbeats of silence, with a question open, after which a link is taken for dead.
+/// Number of heartbeat intervals without a response, with a request outstanding, after which the link is considered
+/// dead.
 const SILENT_BEATS: u32 = 3;
-/// What a link carries at the least, before silence is held against it: a ping waits behind all that was asked before,
-/// in buffers that nobody here sees.
+/// Minimum assumed throughput, which extends the silence timeout: a ping queues behind all earlier requests, in buffers
+/// that are not visible here.
 const BYTES_PER_MS: u64 = 256;
 
-/// Why there is no answer.
+/// The reason a request got no response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum CallError {
-    /// It was never sent: nobody could be reached.
+    /// The request was never sent, because the node is unreachable.
     Unreachable(String),
-    /// It may have arrived; the link broke, or the answer did not come in time.
+    /// The request may have arrived, but the link broke or the response timed out.
     Broken(String),
 }
 
@@ -58,7 +59,7 @@ impl fmt::Display for CallError {
 
 impl std::error::Error for CallError {}
 
-/// A link to one node. Clones are the same link; [`Link::close`] ends it.
+/// A link to one node. Clones share the link, and [`Link::close`] closes it.
 #[derive(Clone)]
 pub(crate) struct Link {
     calls: mpsc::Sender<Call>,
@@ -66,21 +67,21 @@ pub(crate) struct Link {
     task: AbortHandle,
 }
 
-/// Whom a link reaches, and how.
+/// The destination and settings of a link.
 pub(crate) struct Target {
     pub(crate) dialer: Arc<dyn Dialer>,
     pub(crate) address: String,
-    /// The greeting; asked for anew at each connection.
+    /// Builds the handshake message, once per connection.
     pub(crate) hello: Box<dyn Fn() -> Hello + Send + Sync>,
-    /// Called when the node says that this one was removed.
+    /// Called when the peer reports that this node was removed.
     pub(crate) removed: Box<dyn Fn() + Send + Sync>,
-    /// Between two heartbeats.
+    /// Interval between heartbeats.
     pub(crate) beat: Duration,
 }
 
-/// The other node says that this one was removed.
+/// The peer reports that this node was removed.
 #[derive(Debug, thiserror::Error)]
-#[error("it says that this node was removed")]
+#[error("the peer reports that this node was removed")]
 struct Removed;
 
 struct Call {
@@ -90,7 +91,7 @@ struct Call {
     answer: oneshot::Sender<Result<Bytes, CallError>>,
 }
 
-/// An answer that is to come.
+/// A pending response.
 pub(crate) struct Answer(oneshot::Receiver<Result<Bytes, CallError>>);
 
 impl Future for Answer {
@@ -104,7 +105,7 @@ impl Future for Answer {
 }
 
 impl Link {
-    /// A link that connects when it is first used. Must be made on the runtime that it shall live on.
+    /// Creates a link that connects on first use. Its task is spawned on the current runtime.
     pub(crate) fn new(target: Target) -> Self {
         let (calls, queue) = mpsc::channel(WAITING_MAX);
         let again = Arc::new(Mutex::new(Instant::now()));
@@ -112,22 +113,23 @@ impl Link {
         Self { calls, again, task: tokio::spawn(caller.run()).abort_handle() }
     }
 
-    /// Asks; questions arrive in the order in which they are asked. The answer comes within `patience`, or an error.
+    /// Sends a request. Requests arrive in call order. The future fails if there is no response within
+    /// `response_timeout`.
     pub(crate) fn call(&self, kind: Kind, body: Vec<u8>, patience: Duration) -> Answer {
         let (answer, receiver) = oneshot::channel();
         let call = Call { kind, body, until: Instant::now() + patience, answer };
         if let Err(error) = self.calls.try_send(call) {
-            error.into_inner().fail(&CallError::Unreachable("too many questions wait for the link".to_owned()));
+            error.into_inner().fail(&CallError::Unreachable("too many requests are queued for the link".to_owned()));
         }
         Answer(receiver)
     }
 
-    /// The node gave a sign of life: the next question need not wait for the pause to end.
+    /// Ends the backoff early, because the peer is known to be up.
     pub(crate) fn wake(&self) {
         *self.again.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// Ends the link at once.
+    /// Closes the link immediately.
     pub(crate) fn close(&self) {
         self.task.abort();
     }
@@ -139,10 +141,10 @@ impl Call {
     }
 }
 
-/// Connects and greets.
+/// Connects and performs the handshake.
 ///
 /// # Errors
-/// The node cannot be reached, or does not want this one.
+/// The peer is unreachable or rejects this node.
 pub(crate) async fn connect(dialer: &dyn Dialer, address: &str, hello: Hello) -> io::Result<Wire> {
     let greet = async {
         let mut wire = Wire::new(dialer.dial(hello.to, address).await?);
@@ -152,11 +154,11 @@ pub(crate) async fn connect(dialer: &dyn Dialer, address: &str, hello: Hello) ->
         let refused = |why: &str| Err(io::Error::new(io::ErrorKind::ConnectionRefused, why.to_owned()));
         match welcome {
             Some(Welcome::Yes(version)) if (VERSION_MIN..=VERSION).contains(&version) => Ok(wire),
-            Some(Welcome::Yes(_) | Welcome::OtherVersion) => refused("it speaks another version of keyward"),
-            Some(Welcome::OtherNode) => refused("another node answers at this address"),
-            Some(Welcome::NotMember) => refused("it does not know this node as a member"),
+            Some(Welcome::Yes(_) | Welcome::OtherVersion) => refused("the peer runs an incompatible version of keyward"),
+            Some(Welcome::OtherNode) => refused("a different node is listening at this address"),
+            Some(Welcome::NotMember) => refused("the peer does not recognise this node as a member"),
             Some(Welcome::Removed) => Err(io::Error::new(io::ErrorKind::PermissionDenied, Removed)),
-            None => refused("it did not answer the greeting"),
+            None => refused("the peer sent an invalid handshake response"),
         }
     };
     timeout(CONNECT_MAX, greet).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
@@ -174,7 +176,7 @@ impl Caller {
     async fn run(mut self) {
         while let Some(call) = self.queue.recv().await {
             if Instant::now() < *self.again.lock().unwrap_or_else(PoisonError::into_inner) {
-                call.fail(&CallError::Unreachable("it could not be reached a moment ago".to_owned()));
+                call.fail(&CallError::Unreachable("the peer was unreachable on the last attempt".to_owned()));
                 continue;
             }
             let mut waiting = VecDeque::from([call]);
@@ -197,7 +199,7 @@ impl Caller {
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
-    /// Connects, and takes what is asked meanwhile.
+    /// Connects, collecting the requests that arrive meanwhile.
     async fn connect(&mut self, waiting: &mut VecDeque<Call>) -> io::Result<Wire> {
         let hello = (self.target.hello)();
         let mut connecting = std::pin::pin!(connect(&*self.target.dialer, &self.target.address, hello));
@@ -209,7 +211,7 @@ impl Caller {
         }
     }
 
-    /// Sends questions and hands out answers until the link breaks.
+    /// Sends requests and delivers responses until the link breaks.
     async fn exchange(&mut self, wire: Wire, waiting: VecDeque<Call>) {
         let mut talk =
             Talk { wire, open: BTreeMap::new(), next_id: 0, heard: Instant::now(), pinged: false, taken: 0, due: 0 };
@@ -225,7 +227,7 @@ impl Caller {
                         self.pause = PAUSE_MIN;
                         Ok(())
                     }
-                    Ok(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "a question on a link for answers")),
+                    Ok(_) => Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected request on an outbound link")),
                     Err(error) => Err(error),
                 },
                 call = self.queue.recv(), if has_room => match call {
@@ -247,17 +249,17 @@ impl Caller {
     }
 }
 
-/// A connection in use.
+/// An established connection and its outstanding requests.
 struct Talk {
     wire: Wire,
     open: BTreeMap<u64, Open>,
     next_id: u64,
-    /// When something was last heard, or when there was last nothing to wait for.
+    /// The time of the last response, or the last time no request was outstanding.
     heard: Instant,
     pinged: bool,
-    /// What the connection had taken at the last look.
+    /// Bytes written to the connection as of the last check.
     taken: u64,
-    /// Bytes of the questions that are open.
+    /// Total size of the outstanding requests.
     due: u64,
 }
 
@@ -270,7 +272,7 @@ struct Open {
 impl Talk {
     fn ask(&mut self, call: Call) {
         if call.answer.is_closed() {
-            return; // who asked waits no more, and it was never sent
+            return; // the caller stopped waiting before the request was sent
         }
         if self.open.is_empty() {
             self.heard = Instant::now();
@@ -290,25 +292,28 @@ impl Talk {
         }
     }
 
-    /// Looks whether anybody is there. A slow disk may delay an answer; only a dead node or link delays the one to a ping,
-    /// or else a slow link all that is before it, and that link still takes bytes.
+    /// Checks that the peer is alive.
+    ///
+    /// A slow disk may delay a response, but not the response to a ping. That is delayed only by a dead node or link,
+    /// or by a slow link, which still accepts bytes.
     fn check(&mut self, beat: Duration) -> io::Result<()> {
         let now = Instant::now();
-        // WHY: only while more waits. What goes into a buffer with room says nothing of the other side.
+        // Count progress only while there is a backlog: writing to a buffer with free space says nothing about the
+        // peer.
         if self.wire.taken() > self.taken && self.wire.backlog() > 0 {
             self.heard = now;
         }
         self.taken = self.wire.taken();
         let silence = now - self.heard;
         if silence >= beat * SILENT_BEATS + Duration::from_millis(self.due / BYTES_PER_MS) {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the other node fell silent"));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer stopped responding"));
         }
         if silence >= beat && !self.pinged {
             self.pinged = true;
             self.wire.ask(Kind::Ping, 0, &[]);
         }
         if self.open.values().any(|open| open.until < now) {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the other node did not answer in time"));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the request to the peer timed out"));
         }
         Ok(())
     }
@@ -323,7 +328,7 @@ mod tests {
     use super::super::{Connection, Dialing};
     use super::*;
 
-    /// Hands out one connection.
+    /// A dialer that provides a single connection.
     struct Once(Mutex<Option<DuplexStream>>);
 
     impl Dialer for Once {
@@ -336,7 +341,7 @@ mod tests {
         }
     }
 
-    /// A link with a heartbeat of 20 ms, and its other end, which has read nothing but the greeting.
+    /// Returns a link with a 20 ms heartbeat interval, and its remote end.
     async fn link() -> (Link, DuplexStream) {
         use super::super::message::Lane;
         let (near, far) = duplex(16 << 10);
@@ -353,7 +358,7 @@ mod tests {
         (link, far)
     }
 
-    /// Answers the greeting, byte by byte: the stream goes on without a wire.
+    /// Responds to the handshake with raw bytes, so the stream can be used afterwards without a `Wire`.
     async fn greet(far: &mut DuplexStream) {
         use tokio::io::AsyncWriteExt;
         let mut head = [0; 13];
@@ -367,13 +372,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_link_is_not_a_dead_one() {
+    async fn slow_link_is_not_considered_dead() {
         let (link, mut far) = link().await;
         let body = vec![7; 600 << 10];
         let answer = link.call(Kind::Append, body.clone(), Duration::from_secs(30));
         greet(&mut far).await;
         let slow = async {
-            // A fifth of a second for each 100 KiB: all of it takes twenty times as long as silence may.
+            // At 200 ms per 100 KiB, the transfer takes twenty times the silence timeout.
             let mut part = vec![0; 100 << 10];
             for _ in 0..6 {
                 tokio::time::sleep(Duration::from_millis(200)).await;
@@ -389,12 +394,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_link_that_takes_everything_and_says_nothing_is_dead() {
+    async fn link_that_accepts_bytes_but_never_responds_is_dead() {
         let (link, mut far) = link().await;
         let answer = link.call(Kind::Append, vec![7; 100], Duration::from_secs(30));
         greet(&mut far).await;
         let began = Instant::now();
-        // New questions go on to be taken by a buffer that has room.
+        // New requests are still accepted by a buffer with free space.
         let asking = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -1,13 +1,13 @@
-//! Frames: what travels on a link, to the byte. All numbers are little-endian.
+//! The frame format of a link. All numbers are little-endian.
 //!
 //! ```text
 //! length  u32   of everything after this field
-//! kind    u8    what it is; the highest bit marks an answer
-//! id      u64   which question an answer belongs to
+//! kind    u8    message type; the highest bit marks a response
+//! id      u64   matches a response to its request
 //! body
 //! ```
-//! The connection below is encrypted and authenticated, so there is no checksum here. A length or a kind that cannot be
-//! ends the link: there is no telling where the next frame would begin.
+//! The underlying connection is encrypted and authenticated, so frames have no checksum. An invalid length or kind
+//! closes the link, because the start of the next frame cannot be determined.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -20,48 +20,48 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use super::Connection;
 use crate::log::record::{BODY_BYTES_MAX, Fields};
 
-/// Bytes of a snapshot that travel in one frame.
+/// Bytes of snapshot data per frame.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
-/// Bytes before the body, without the length.
+/// Size of the frame header, excluding the length field.
 const HEAD_BYTES: usize = 9;
-/// Bytes of a body that is neither log nor snapshot.
+/// Maximum size of a body that carries neither log entries nor snapshot data.
 const SMALL_BYTES_MAX: usize = 64 << 10;
-/// Bytes that a request to append has beside its entries.
+/// Allowance for the fields of an append request other than its entries.
 const APPEND_OVERHEAD_BYTES: usize = 128 << 10;
-/// Bytes that are read at once.
+/// Bytes reserved for each read.
 const READ_BYTES: usize = 64 << 10;
-/// A body of less is copied out of what was read.
+/// A body smaller than this is copied out of the read buffer.
 const SHARE_BYTES_MIN: usize = READ_BYTES / 2;
-/// Room that is kept for the next frames.
+/// Capacity that the send buffer retains between frames.
 const KEEP_BYTES: usize = 1 << 20;
 
-/// What a frame is about.
+/// The message type of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// Who is there, and what the link is for.
+    /// Handshake: identifies the caller and the lane.
     Hello = 1,
-    /// Is anybody there?
+    /// Liveness check.
     Ping = 2,
     /// Entries for a follower's log, or a heartbeat.
     Append = 3,
-    /// A candidate asks for a vote.
+    /// Vote request.
     Vote = 4,
-    /// Somebody asks whether it would get a vote.
+    /// Pre-vote request.
     PreVote = 5,
-    /// The leader wants another one to lead.
+    /// Leadership transfer request.
     Transfer = 6,
-    /// A follower asks from where a read is linearizable.
+    /// A follower requests the read index for a linearizable read.
     ReadPoint = 7,
-    /// A follower tells what its state adds up to.
+    /// A follower reports its state sums.
     Sums = 8,
-    /// The leader has a snapshot.
+    /// The leader offers a snapshot.
     Offer = 9,
-    /// A part of it.
+    /// A chunk of the snapshot.
     Chunk = 10,
-    /// That was all of it.
+    /// The end of the snapshot.
     Finish = 11,
-    /// How ready is the node to take over?
+    /// Queries the node's eligibility for leadership.
     Stands = 12,
 }
 
@@ -94,7 +94,7 @@ impl Kind {
     }
 }
 
-/// One frame that came in.
+/// A received frame.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Frame {
     pub(crate) kind: Kind,
@@ -103,30 +103,30 @@ pub(crate) struct Frame {
     pub(crate) body: Bytes,
 }
 
-/// A connection with what came of the next frame, and what is still to go.
+/// A framed connection with receive and send buffers.
 pub(crate) struct Wire {
     connection: Box<dyn Connection>,
     inbox: BytesMut,
     outbox: Vec<u8>,
-    /// How much of the outbox is gone.
+    /// Bytes of `outbox` that have been sent.
     sent: usize,
-    /// Bytes that the connection took, ever.
+    /// Total bytes written to the connection.
     taken: u64,
     unflushed: bool,
 }
 
 impl Wire {
-    /// Nothing came, nothing is to go.
+    /// Wraps `connection` with empty buffers.
     pub(crate) fn new(connection: Box<dyn Connection>) -> Self {
         Self { connection, inbox: BytesMut::new(), outbox: Vec::new(), sent: 0, taken: 0, unflushed: false }
     }
 
-    /// Puts a question at the end of what is to go; [`Wire::next`] sends it.
+    /// Queues a request. [`Wire::next`] sends it.
     pub(crate) fn ask(&mut self, kind: Kind, id: u64, body: &[u8]) {
         self.put(kind as u8, id, body);
     }
 
-    /// Puts an answer at the end of what is to go; [`Wire::next`] sends it.
+    /// Queues a response. [`Wire::next`] sends it.
     pub(crate) fn answer(&mut self, kind: Kind, id: u64, body: &[u8]) {
         self.put(kind as u8 | ANSWER, id, body);
     }
@@ -140,25 +140,25 @@ impl Wire {
         self.outbox.extend_from_slice(body);
     }
 
-    /// Bytes that are still to go.
+    /// Returns the number of queued bytes not yet sent.
     pub(crate) fn backlog(&self) -> usize {
         self.outbox.len() - self.sent
     }
 
-    /// Bytes that the connection took so far: as long as they become more, somebody makes room for them.
+    /// Returns the total bytes written to the connection. While this grows, the peer is reading.
     pub(crate) fn taken(&self) -> u64 {
         self.taken
     }
 
-    /// The next frame; meanwhile sends what is to go. May be dropped and called again: nothing is lost.
+    /// Receives the next frame, sending queued frames meanwhile. Cancel-safe.
     ///
     /// # Errors
-    /// The connection ended or failed, or what came is no frame.
+    /// The connection closed or failed, or the frame is invalid.
     pub(crate) async fn next(&mut self) -> io::Result<Frame> {
         poll_fn(|context| self.poll(context)).await
     }
 
-    /// Sends what is to go.
+    /// Sends all queued frames.
     ///
     /// # Errors
     /// The connection failed.
@@ -174,7 +174,7 @@ impl Wire {
             if let Some(frame) = self.take()? {
                 return Poll::Ready(Ok(frame));
             }
-            // Room grows with what comes, not with what a length field promises.
+            // Grow the buffer with the data received, not with the untrusted length field.
             self.inbox.reserve(READ_BYTES);
             let read = ready!(pin!(self.connection.read_buf(&mut self.inbox)).poll(context))?;
             if read == 0 {
@@ -207,7 +207,8 @@ impl Wire {
         Poll::Ready(Ok(()))
     }
 
-    /// Lets go of what is gone, when it is worth moving the rest: an outbox that never runs empty must not grow for ever.
+    /// Discards sent bytes once it is worth moving the rest, so that an outbox that never empties does not grow without
+    /// bound.
     fn forget_sent(&mut self) {
         if self.sent >= KEEP_BYTES {
             self.outbox.drain(..self.sent);
@@ -215,17 +216,17 @@ impl Wire {
         }
     }
 
-    /// The frame at the start of what came, if it is all there.
+    /// Removes the first frame from the receive buffer, if it is complete.
     fn take(&mut self) -> io::Result<Option<Frame>> {
         let mut fields = Fields(&self.inbox);
         let (Some(length), Some(kind)) = (fields.u32(), fields.u8()) else { return Ok(None) };
         let length = length as usize;
         let broken = |what: String| Err(io::Error::new(io::ErrorKind::InvalidData, what));
         let Some(known) = Kind::of(kind & !ANSWER) else {
-            return broken(format!("a frame of the unknown kind {kind}"));
+            return broken(format!("unknown frame kind {kind}"));
         };
         if !(HEAD_BYTES..=HEAD_BYTES + known.body_bytes_max()).contains(&length) {
-            return broken(format!("a frame of kind {kind} with a length of {length}"));
+            return broken(format!("invalid length {length} for a frame of kind {kind}"));
         }
         let Some(id) = fields.u64() else { return Ok(None) };
         if self.inbox.len() < 4 + length {
@@ -233,13 +234,13 @@ impl Wire {
         }
         self.inbox.advance(4 + HEAD_BYTES);
         let body = self.inbox.split_to(length - HEAD_BYTES);
-        // An entry that stays in memory must not keep the whole block that it was read with.
+        // Copy small bodies so that a cached entry does not pin the whole read buffer.
         let body = if body.len() < SHARE_BYTES_MIN { Bytes::copy_from_slice(&body) } else { body.freeze() };
         Ok(Some(Frame { kind: known, is_answer: kind & ANSWER != 0, id, body }))
     }
 }
 
-/// Marks a kind as an answer.
+/// The bit of the kind byte that marks a response.
 const ANSWER: u8 = 0x80;
 
 #[cfg(test)]
@@ -249,7 +250,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn frames_arrive_whole_however_they_are_cut() {
+    async fn reassembles_fragmented_frames() {
         let (near, far) = duplex(7);
         let (mut near, mut far) = (Wire::new(Box::new(near)), Wire::new(Box::new(far)));
         let bodies: Vec<Vec<u8>> = [0, 1, 100, 200_000].map(|size| vec![5; size]).to_vec();
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_outbox_that_never_runs_empty_does_not_grow() {
+    async fn outbox_stays_bounded_when_never_empty() {
         let (near, mut far) = duplex(64 << 10);
         let mut near = Wire::new(Box::new(near));
         let (body, mut part) = (vec![5; 1 << 20], vec![0; 1 << 20]);
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_or_a_kind_that_cannot_be_ends_the_link() {
+    async fn invalid_length_or_kind_closes_the_link() {
         let small = u32::try_from(SMALL_BYTES_MAX + HEAD_BYTES).unwrap();
         for (length, kind, is_good) in [
             (9, 1, true),

@@ -1,4 +1,4 @@
-//! Bodies: what nodes say to each other, to the byte. The encodings are those of the log's records where there is one.
+//! Encodings of the messages between nodes. They reuse the log's record encodings where possible.
 
 use bytes::Bytes;
 use keyward_model::StateSum;
@@ -11,17 +11,17 @@ use crate::log::record::{Fields, decode_entry, put_entry, put_log_id, put_u64s, 
 use crate::reads::ReadError;
 use crate::types::{LogId, Types, Vote};
 
-/// The format of everything here. A link speaks the newest that both ends know.
+/// The newest protocol version. A link uses the newest version that both ends support.
 pub(crate) const VERSION: u16 = 1;
-/// The oldest format that is still understood.
+/// The oldest supported protocol version.
 pub(crate) const VERSION_MIN: u16 = 1;
-/// How a greeting begins, so that nothing else is taken for one.
+/// The prefix of a handshake, which distinguishes it from other data.
 const MARK: &[u8; 8] = b"keyward\0";
 
-/// What a link is for. Each has its own connection, so that none waits for another.
+/// The purpose of a link. Each lane has its own connection, so lanes do not block each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Lane {
-    /// Log, votes and questions, in order.
+    /// Log entries, votes and queries, in order.
     Log,
     /// Heartbeats.
     Beat,
@@ -32,72 +32,72 @@ pub(crate) enum Lane {
 /// The first frame of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
-    /// The formats that the caller knows.
+    /// The oldest and newest protocol versions that the caller supports.
     pub(crate) versions: (u16, u16),
-    /// What the link is for.
+    /// The purpose of the link.
     pub(crate) lane: Lane,
-    /// Who calls.
+    /// The caller's node ID.
     pub(crate) from: u64,
-    /// Who is called.
+    /// The node ID that the caller expects to reach.
     pub(crate) to: u64,
-    /// The index of the membership by which the caller believes that it is a member; 0 if it does not.
+    /// The log index of the caller's membership if that includes the caller; otherwise 0.
     pub(crate) member_since: u64,
 }
 
-/// The answer to a [`Hello`].
+/// The response to a [`Hello`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Welcome {
-    /// Come in; this is the format.
+    /// Accepted, with the negotiated protocol version.
     Yes(u16),
-    /// There is no format that both know.
+    /// There is no common protocol version.
     OtherVersion,
-    /// This is another node.
+    /// The node IDs do not match the connection.
     OtherNode,
     /// The caller is not a member.
     NotMember,
-    /// The caller was a member, and never will be again.
+    /// The caller has been permanently removed.
     Removed,
 }
 
-/// What an append led to.
+/// The result of an append request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Appended {
-    /// It is in the log, durably.
+    /// All entries are durable.
     All,
-    /// Up to here.
+    /// The entries up to this one are durable.
     UpTo(Option<LogId>),
-    /// The entry before is not there.
+    /// The log does not contain the preceding entry.
     Conflict,
     /// There is a newer leader or candidate.
     HigherVote(Vote),
 }
 
-/// What a receiver says to an offered snapshot.
+/// The response to a snapshot offer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Bid {
-    /// Send it from this byte on.
+    /// Send the snapshot from this byte offset.
     From(u64),
     /// There is a newer leader or candidate.
     HigherVote(Vote),
 }
 
-/// A snapshot that a leader has.
+/// A leader's offer of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Offer {
     /// The leader's vote.
     pub(crate) vote: Vote,
-    /// Bytes of the file.
+    /// Size of the file in bytes.
     pub(crate) bytes: u64,
     /// SHA-256 of the file.
     pub(crate) hash: [u8; 32],
 }
 
-/// What became of a whole snapshot.
+/// The result of a completed snapshot transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Installed {
-    /// It is in place, or was not needed. The receiver's vote.
+    /// The snapshot was installed or was not needed. Carries the receiver's vote.
     Yes(Vote),
-    /// What arrived is not what was offered: send it again.
+    /// The received file does not match the offer and must be sent again.
     Broken,
 }
 
@@ -123,7 +123,7 @@ impl Hello {
             2 => Lane::Snapshot,
             _ => return None,
         };
-        // A newer caller may have more to say.
+        // Trailing bytes are allowed, since a newer version may add fields.
         Some(Self { versions, lane, from: fields.u64()?, to: fields.u64()?, member_since: fields.u64()? })
     }
 }
@@ -155,7 +155,7 @@ impl Welcome {
     }
 }
 
-/// With it goes whether the sender `leads`: a majority answers it.
+/// Encodes an append request. `is_leader` is whether the sender's leadership is currently confirmed by a quorum.
 pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, leads: bool) -> Vec<u8> {
     let mut out = Vec::new();
     out.push(u8::from(leads));
@@ -185,7 +185,7 @@ pub(crate) fn decode_append(body: &Bytes) -> Option<(AppendEntriesRequest<Types>
     for _ in 0..count {
         let length = fields.u32()?;
         let entry = decode_entry(fields.take(length as usize)?, |batch| body.slice_ref(batch))?;
-        // The library asserts what a sound leader never breaks.
+        // openraft asserts that entries are consecutive, which a correct leader guarantees.
         let before = entries.last().map_or(prev_log_id, |entry: &crate::types::Entry| Some(entry.log_id));
         if entry.log_id.index != before.map_or(0, |before| before.index + 1) || Some(entry.log_id) <= before {
             return None;
@@ -269,7 +269,7 @@ pub(crate) fn decode_transfer(body: &[u8]) -> Option<TransferLeaderRequest<Types
     all(&fields, TransferLeaderRequest::new(vote, to, last))
 }
 
-/// `None`: the node does not stand for election.
+/// Encodes a leadership transfer response. `None` means the node declines to campaign.
 pub(crate) fn encode_transferred(response: Option<&TransferLeaderResponse<Types>>) -> Vec<u8> {
     let mut out = Vec::new();
     match response {
@@ -289,7 +289,7 @@ pub(crate) fn encode_transferred(response: Option<&TransferLeaderResponse<Types>
     out
 }
 
-/// Reads what [`encode_transferred`] wrote. The inner `None`: the node does not stand for election.
+/// Decodes the output of [`encode_transfer_response`]. The inner `None` means the node declines to campaign.
 pub(crate) fn decode_transferred(body: &[u8]) -> Option<Option<TransferLeaderResponse<Types>>> {
     let mut fields = Fields(body);
     let response = match fields.u8()? {
@@ -325,14 +325,14 @@ pub(crate) fn decode_read_point(body: &[u8]) -> Option<Result<u64, ReadError>> {
         0 => Ok(fields.u64()?),
         1 => Err(ReadError::NoLeader),
         2 => Err(ReadError::Timeout),
-        // That it is the other one that stops is no matter here.
+        // It is the peer that is stopping, so for this node there is no leader.
         3 => Err(ReadError::NoLeader),
         _ => return None,
     };
     all(&fields, answer)
 }
 
-/// Entries, and what the state added up to after each.
+/// Encodes entry indexes with the state sum after each.
 pub(crate) fn encode_sums(sums: &[(u64, StateSum)]) -> Vec<u8> {
     let mut out = Vec::new();
     put_count(&mut out, sums.len());
@@ -354,7 +354,7 @@ pub(crate) fn decode_sums(body: &[u8]) -> Option<Vec<(u64, StateSum)>> {
     all(&fields, sums)
 }
 
-/// The entry after which the sums differ, if they do.
+/// Encodes the index of the entry after which the sums differ, if any.
 pub(crate) fn encode_differs(index: Option<u64>) -> Vec<u8> {
     let mut out = vec![u8::from(index.is_some())];
     put_u64s(&mut out, &[index.unwrap_or_default()]);
@@ -410,7 +410,7 @@ impl Bid {
     }
 }
 
-/// Part of a snapshot: where it belongs, its CRC-32C, its bytes.
+/// Encodes a snapshot chunk: its offset, its CRC-32C and its bytes.
 pub(crate) fn encode_chunk(offset: u64, bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(12 + bytes.len());
     put_u64s(&mut out, &[offset]);
@@ -419,7 +419,7 @@ pub(crate) fn encode_chunk(offset: u64, bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Reads what [`encode_chunk`] wrote; `None` also if the checksum is not that of the bytes.
+/// Decodes the output of [`encode_chunk`]. Returns `None` if it is malformed or the checksum does not match.
 pub(crate) fn decode_chunk(body: &Bytes) -> Option<(u64, Bytes)> {
     let mut fields = Fields(body);
     let (offset, crc) = (fields.u64()?, fields.u32()?);
@@ -450,7 +450,7 @@ impl Installed {
     }
 }
 
-/// `value`, if nothing is left over.
+/// Returns `value` if there are no trailing bytes.
 fn all<T>(fields: &Fields<'_>, value: T) -> Option<T> {
     fields.0.is_empty().then_some(value)
 }

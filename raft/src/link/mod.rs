@@ -1,10 +1,10 @@
-//! The way to another node, as bytes: what carries them, and how one comes by it.
+//! The transport between nodes.
 //!
-//! This crate knows neither addresses nor keys: whoever starts a node brings a [`Dialer`], and hands inbound connections
-//! to [`Node::accept`](crate::Node::accept) with the id of the peer it has authenticated.
+//! This crate handles neither addresses nor keys. The caller that starts a node supplies a [`Dialer`], and passes
+//! inbound connections to [`Node::accept`](crate::Node::accept) with the ID of the authenticated peer.
 //!
-//! Reading order: `frame` and `message` (what travels, to the byte), `call` (a link that this node made), `board` (all of
-//! them), `commits` (what the core hears of), `serve` (links that came in).
+//! Suggested reading order: `frame` and `message` (wire format), `call` (outbound links), `connection_table` (all
+//! links), `commits` (commit index throttling), `serve` (inbound links).
 
 pub(crate) mod frame;
 
@@ -33,22 +33,22 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// A dial under way.
+/// A connection attempt in progress.
 pub type Dialing<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send + 'a>>;
 
-/// How to reach another node.
+/// Opens connections to other nodes.
 pub trait Dialer: Send + Sync + 'static {
-    /// Connects to `node` at `address` and makes sure that it is that node. Called on the raft thread's runtime, which must
-    /// not be blocked; dropped when it takes too long.
+    /// Connects to `node` at `address` and verifies its identity. The future runs on the raft thread's runtime and must
+    /// not block. It is dropped on timeout.
     fn dial<'a>(&'a self, node: u64, address: &'a str) -> Dialing<'a>;
 }
 
-/// Reaches nobody: the dialer of a node that stays alone.
+/// A dialer that always fails, for a standalone node.
 #[derive(Clone, Copy, Debug)]
 pub struct Nobody;
 
 impl Dialer for Nobody {
     fn dial<'a>(&'a self, _node: u64, _address: &'a str) -> Dialing<'a> {
-        Box::pin(async { Err(io::Error::new(io::ErrorKind::NotConnected, "this node was started to stay alone")) })
+        Box::pin(async { Err(io::Error::new(io::ErrorKind::NotConnected, "this node was started in standalone mode")) })
     }
 }

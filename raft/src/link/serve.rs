@@ -1,4 +1,4 @@
-//! What other nodes may ask of this one, and the links on which they do.
+//! Serves requests from other nodes on inbound links.
 
 use std::future::Future;
 use std::io;
@@ -31,14 +31,14 @@ use crate::roster::Roster;
 use crate::transfer::Receiver;
 use crate::types::{LogId, Types, Vote};
 
-/// How long a connection may take to say what it is for.
+/// Timeout for the handshake.
 const GREETING_MAX: Duration = Duration::from_secs(1);
-/// Questions of one link that may be worked on.
+/// Maximum number of requests in progress per link.
 const WORKING_MAX: usize = 1024;
-/// Bytes of answers that may wait for a peer to take them.
+/// Maximum bytes of responses waiting for the peer to read them.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
-/// Answers other nodes.
+/// The server for inbound links.
 pub(crate) struct Host {
     pub(crate) log: Log,
     pub(crate) raft: Raft<Types, Machine>,
@@ -49,7 +49,7 @@ pub(crate) struct Host {
     pub(crate) receiver: Receiver,
     pub(crate) loss: Arc<Loss>,
     pub(crate) commits: Commits,
-    /// Between two heartbeats of a leader.
+    /// Interval between a leader's heartbeats.
     pub(crate) beat: Duration,
 }
 
@@ -59,12 +59,12 @@ impl Host {
     /// Serves a connection from `peer` until it closes.
     pub(crate) fn accept(self: &Arc<Self>, peer: u64, connection: Box<dyn Connection>) {
         let host = Arc::clone(self);
-        // WHY: nothing is to be done about a link that ends; the other side makes a new one.
+        // Errors are ignored, because the peer reconnects.
         drop(tokio::spawn(async move { host.serve(peer, Wire::new(connection)).await }));
     }
 
-    /// Tells `peer`, which the state says was removed, that it was. As long as a membership still needs it, it is served as
-    /// before: its word may be what the end of that membership waits for.
+    /// Serves `peer`, which the state machine records as removed, to notify it of its removal. While a membership still
+    /// needs it, it is served normally, because leaving that membership may require its acknowledgement.
     pub(crate) fn turn_away(self: &Arc<Self>, peer: u64, connection: Box<dyn Connection>) {
         self.board.mark_removed(peer);
         self.accept(peer, connection);
@@ -91,7 +91,7 @@ impl Host {
         });
         board.take(peer, hello.lane, talking.abort_handle());
         loss.link_began(peer);
-        // A link that another one replaced, or that was closed here, did not break.
+        // A link that was replaced or closed locally does not count as broken.
         let ended = talking.await.unwrap_or(Ok(()));
         if ended.is_err() && hello.lane != Lane::Snapshot {
             loss.link_broke(peer);
@@ -118,12 +118,13 @@ impl Host {
         let mut working = FuturesUnordered::new();
         loop {
             tokio::select! {
-                // What waits goes on first: appends reach the core in the order in which they came.
+                // Poll pending requests first, so that appends reach the core in arrival order.
                 biased;
                 Some(done) = working.next(), if !working.is_empty() => answer(&mut wire, done?)?,
                 frame = wire.next() => {
                     let mut work = self.work(frame?, lane)?;
-                    // Polled once here and now, whatever the task has used up: what came first reaches the core first.
+                    // Poll once immediately, ignoring the task's cooperative budget, so that requests reach the core in
+                    // arrival order.
                     match poll!(tokio::task::unconstrained(&mut work)) {
                         Poll::Ready(done) => answer(&mut wire, done?)?,
                         Poll::Pending if working.len() >= WORKING_MAX => return Err(broken()),
@@ -151,7 +152,7 @@ impl Host {
                 request.leader_commit = self.commits.pass(request.leader_commit, applied_next);
                 let (log, vote) = (self.log.clone(), request.vote);
                 let upto = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-                // WHY: only on this lane. On the other one a leader takes from the answer what this node has, and counts it.
+                // Only on this lane: on the log lane, the leader uses the response to advance this node's match index.
                 let is_beat = lane == Lane::Beat && request.entries.is_empty();
                 let patience = self.beat / 4;
                 Box::pin(async move {
@@ -160,11 +161,11 @@ impl Host {
                         response = raft.append_entries(request) => response.map_err(|error| stopped(&error))?,
                         () = followed(&log, vote, upto, patience), if is_beat => AppendEntriesResponse::Success,
                     };
-                    // WHY: the library concludes from a vote that is durable that all entries before it are. Here a vote overtakes
-                    // entries that wait for the disk.
+                    // openraft assumes that a durable vote implies all earlier entries are durable. In this log, a vote
+                    // can overtake entries that are waiting for the disk.
                     if let (AppendEntriesResponse::Success, Some(upto)) = (&response, upto) {
                         log.durable(upto.index).await?;
-                        // A leader that came after may have put others in their place.
+                        // A later leader may have overwritten the entries.
                         if let Some(newer) = log.vote().filter(|now| *now > vote) {
                             response = AppendEntriesResponse::HigherVote(newer);
                         }
@@ -217,9 +218,11 @@ impl Host {
     }
 }
 
-/// Returns when a heartbeat of the leader that `vote` is for may be answered, though the library does not answer it in
-/// `patience`: it waits until everything is durable that came before, and a disk may hang. All that the answer says is durable:
-/// that this node follows, and has the log up to `upto`. Whoever leads next needs a vote that comes after it.
+/// Completes when a heartbeat from the leader of `vote` can be acknowledged although openraft has not responded within
+/// `delay`.
+///
+/// openraft waits for all earlier writes to be durable, and a disk may hang. Everything that the response asserts is
+/// already durable: this node follows that leader and has the log up to `upto`. Any later leader needs a higher vote.
 async fn followed(log: &Log, vote: Vote, upto: Option<LogId>, patience: Duration) {
     tokio::time::sleep(patience).await;
     if !log.has_saved(vote) || upto.is_some_and(|upto| !log.is_durable(upto.index)) {
@@ -229,7 +232,7 @@ async fn followed(log: &Log, vote: Vote, upto: Option<LogId>, patience: Duration
 
 fn answer(wire: &mut Wire, (kind, id, body): (Kind, u64, Vec<u8>)) -> io::Result<()> {
     wire.answer(kind, id, &body);
-    // A peer that asks and does not listen.
+    // The peer is sending requests without reading the responses.
     if wire.backlog() > BACKLOG_BYTES_MAX { Err(broken()) } else { Ok(()) }
 }
 

@@ -1,56 +1,56 @@
-//! Why a log cannot be opened.
+//! Errors from opening a log.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Why a log cannot be opened. Each says which file, what is wrong, and what to do.
+/// An error opening a log. Each message names the file, the problem and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("cannot {doing} `{}`: {error}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// To what.
+        /// The file or directory.
         path: PathBuf,
-        /// Its answer.
+        /// The underlying error.
         #[source]
         error: io::Error,
     },
-    /// Bytes that were durable have changed.
+    /// Durable data is corrupt.
     #[error(
         "the raft log is damaged: `{}` at offset {offset}: {what}\n\
-         nothing was changed; restore this node from a backup, or remove it from the cluster and let it join anew",
+         nothing was changed; restore this node from a backup, or remove it from the cluster and rejoin it",
         path.display()
     )]
     Damaged {
         /// The segment.
         path: PathBuf,
-        /// Where in it.
+        /// The offset in the segment.
         offset: u64,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// The log is intact but ends too early, or its horizon is gone.
+    /// The log is intact but ends too early, or its horizon file is missing.
     #[error(
         "the raft log in `{}` has lost acknowledged entries: {what}\n\
-         nothing was changed; restore this node from a backup, or remove it from the cluster and let it join anew",
+         nothing was changed; restore this node from a backup, or remove it from the cluster and rejoin it",
         dir.display()
     )]
     Lost {
-        /// The folder of the log.
+        /// The log directory.
         dir: PathBuf,
-        /// What is missing.
+        /// A description of the missing data.
         what: String,
     },
-    /// The options make no sense.
+    /// The configured segment size is out of range.
     #[error("a log segment must have between {min} and {max} bytes, not {given}")]
     SegmentBytes {
-        /// What was asked for.
+        /// The configured size.
         given: u64,
-        /// The least.
+        /// The minimum size.
         min: u64,
-        /// The most.
+        /// The maximum size.
         max: u64,
     },
 }

@@ -1,11 +1,12 @@
-//! The horizon: a small file beside the log that says how far the log was known to be durable. A log that ends before
-//! its horizon has lost acknowledged entries, however intact it looks.
+//! The horizon: a small file beside the log that records how far the log was known to be durable. A log that ends
+//! before its horizon has lost acknowledged entries, even if it looks intact.
 //!
-//! It also holds the vote, which is promised when it stands here: a vote must not wait for entries that wait for space.
+//! The file also stores the vote, which is durable once written here. A vote must not wait behind entries that are
+//! waiting for disk space.
 //!
-//! It is written where it costs no write anything: at start, by the background thread when a segment is full, with each
-//! vote, after a purge, and at a clean stop. In between it lags behind; that is allowed, it is a lower bound.
-//! Two slots are written in turn, so that one is always whole.
+//! The horizon is written off the write path: at startup, by the background thread when a segment is full, with each
+//! vote, after a purge, and at a clean shutdown. In between it lags, which is safe because it is a lower bound. Two
+//! slots are written alternately, so one is always intact.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,16 +20,16 @@ const MAGIC: &[u8; 8] = b"KWHORIZ\x01";
 const SLOT_BYTES: usize = 104;
 const SLOTS_AT: [u64; 2] = [0, 4096];
 
-/// How far the log is durable, and what the node had promised by then.
+/// The durable end of the log, and the node's vote at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Point {
     /// The segment in which the durable records end; 0 before the first.
     pub(super) seq: u64,
-    /// Where in it they end.
+    /// The end offset in that segment.
     pub(super) end: u32,
-    /// The chain there.
+    /// The hash chain at that offset.
     pub(super) chain: Chain,
-    /// Index of the last entry, one more than it; 0 for none.
+    /// The index after the last entry, or 0 if there is none.
     pub(super) next_index: u64,
     /// The vote.
     pub(super) vote: Option<Vote>,
@@ -41,20 +42,20 @@ pub(super) struct Horizon {
     incarnation: u64,
 }
 
-/// What was found on opening.
+/// The result of opening the horizon file.
 pub(super) struct Found {
     pub(super) horizon: Horizon,
-    /// The last point written; `None` if the file was not there or never completed.
+    /// The last point written, or `None` if the file was missing or has no valid slot.
     pub(super) point: Option<Point>,
 }
 
-/// Where the horizon of the log in `dir` stands.
+/// Returns the path of the horizon file of the log in `dir`.
 pub(super) fn path(dir: &Path) -> PathBuf {
     dir.join("horizon")
 }
 
 impl Horizon {
-    /// Opens the file, or makes it.
+    /// Opens the file, creating it if necessary.
     pub(super) fn open(fs: &dyn Fs, dir: &Path, exists: bool) -> io::Result<Found> {
         if !exists {
             let file = fs.open(&path(dir), Open::New)?;
@@ -81,7 +82,7 @@ impl Horizon {
         Ok(Found { horizon: Self { file, generation, incarnation }, point })
     }
 
-    /// Counts this start of the node. Durable with the next [`Horizon::write`].
+    /// Increments and returns the node's start count. Durable with the next [`Horizon::write`].
     pub(super) fn count_start(&mut self) -> u64 {
         self.incarnation += 1;
         self.incarnation
@@ -103,7 +104,7 @@ fn encode(generation: u64, incarnation: u64, point: &Point) -> Vec<u8> {
         slot.extend(number.to_le_bytes());
     }
     slot.extend(point.chain);
-    // Nobody is voted for in term 0.
+    // There are no votes in term 0, so it encodes "no vote".
     let vote = point.vote.map_or([0; 3], |vote| [vote.leader_id.term, vote.leader_id.node_id, vote.committed.into()]);
     for number in [&[point.next_index][..], &vote, &[0]].concat() {
         slot.extend(number.to_le_bytes());
@@ -137,7 +138,7 @@ mod tests {
     use crate::fs::sim::SimFs;
 
     #[test]
-    fn the_newest_whole_slot_counts() {
+    fn uses_newest_intact_slot() {
         let fs = SimFs::new();
         let dir = Path::new("log");
         let mut horizon = Horizon::open(&fs, dir, false).unwrap().horizon;

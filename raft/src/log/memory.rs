@@ -1,4 +1,5 @@
-//! What the log keeps in memory: its state, where each entry stands in the segments, and the recent entries themselves.
+//! The in-memory part of the log: its metadata, the location of each entry in the segments, and a cache of recent
+//! entries.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,24 +16,26 @@ use super::segment::Segment;
 use crate::fs::File;
 use crate::types::{Entry, LogId, Vote};
 
-/// Bytes that an entry takes in memory beside its payload, roughly.
+/// Approximate memory overhead of an entry, excluding its payload.
 const ENTRY_BYTES: usize = 96;
 
-/// The log as its users see it. Entries stand in `[first, next)`: from `tail_first` on in `tail`, and in the segments
-/// as far as `slots` reach. INVARIANT: every entry is in the tail or has a slot; what has no slot yet stays in the tail.
+/// The current view of the log. It holds the entries `[first, next)`: those from `tail_first` on are cached in `tail`,
+/// and those covered by `slots` are in the segments.
+///
+/// Invariant: every entry is in the tail or has a slot. An entry without a slot stays in the tail.
 #[derive(Default)]
 pub(super) struct Memory {
     pub(super) vote: Option<Vote>,
-    /// The last one that is durable.
+    /// The last durable vote.
     pub(super) saved_vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
-    /// How far the segments are durable.
+    /// The durable end of the segments.
     pub(super) durable: Point,
     /// Segments with records, without gaps; the last one is being written.
     pub(super) segments: VecDeque<Segment>,
-    /// Entries below this index may leave the tail: they were applied.
+    /// Entries below this index have been applied and may be evicted from the tail.
     pub(super) released: u64,
     first: u64,
     slots: VecDeque<Slot>,
@@ -41,7 +44,7 @@ pub(super) struct Memory {
     tail_bytes: usize,
 }
 
-/// Where a written entry stands.
+/// The location of a written entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
     pub(super) seq: u64,
@@ -49,7 +52,7 @@ pub(super) struct Slot {
     pub(super) size: u32,
 }
 
-/// An entry that is at hand, or where to read it.
+/// A cached entry, or its location on disk.
 pub(super) enum Place {
     Here(Entry),
     There { index: u64, file: Arc<dyn File>, epoch: u64, offset: u32, size: u32 },
@@ -60,7 +63,7 @@ impl Memory {
         self.tail_first + self.tail.len() as u64
     }
 
-    /// Takes an entry that comes next into the tail. The first one may have any index.
+    /// Appends the next entry to the tail. The first entry may have any index.
     pub(super) fn append(&mut self, entry: Entry) -> io::Result<()> {
         self.take_index(entry.log_id.index)?;
         self.last = Some(entry.log_id);
@@ -69,7 +72,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Notes an entry that was found in a segment.
+    /// Registers an entry found in a segment during recovery.
     pub(super) fn recover(&mut self, log_id: LogId, slot: Slot) -> io::Result<()> {
         self.take_index(log_id.index)?;
         self.last = Some(log_id);
@@ -106,7 +109,7 @@ impl Memory {
         self.last = last.or(self.purged);
     }
 
-    /// Drops all entries up to and with `upto`.
+    /// Drops all entries up to and including `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
@@ -129,7 +132,7 @@ impl Memory {
         }
     }
 
-    /// Notes where an entry was written, if it is still an entry of the log.
+    /// Records where an entry was written, if it is still part of the log.
     pub(super) fn written(&mut self, log_id: LogId, slot: Slot) {
         if let Some(segment) = self.segments.back_mut().filter(|segment| segment.seq == slot.seq) {
             segment.highest = segment.highest.max(Some(log_id.index));
@@ -140,13 +143,13 @@ impl Memory {
         }
     }
 
-    /// Index after the last entry that is durable. Every entry below is; what is queued is not.
+    /// Returns the index after the last durable entry. All earlier entries are durable; queued ones are not.
     pub(super) fn durable_next(&self) -> u64 {
         self.first + self.slots.len() as u64
     }
 
-    /// Lets written entries go from the tail, the oldest first, until it holds no more than it may: of applied ones, or of
-    /// those that are read again to be applied.
+    /// Evicts written entries from the tail, oldest first, until it is within the limit for applied or unapplied
+    /// entries. Evicted unapplied entries are read back from disk to be applied.
     pub(super) fn trim(&mut self, options: &Options) {
         let written = self.durable_next();
         while self.tail_first < written
@@ -162,7 +165,8 @@ impl Memory {
         if self.tail_first < self.released {
             return options.tail_bytes;
         }
-        // Whoever waits for an entry is found beside it. There are few of them: the leader proposes no more at a time.
+        // An entry carries its waiters, so it must not be evicted while it has any. The leader has only a few in
+        // flight.
         let is_awaited = self.tail.front().is_some_and(|entry| match &entry.payload {
             EntryPayload::Normal(batch) => batch.flight().has_passengers(),
             EntryPayload::Blank | EntryPayload::Membership(_) => false,
@@ -170,13 +174,13 @@ impl Memory {
         if is_awaited { usize::MAX } else { options.unapplied_bytes }
     }
 
-    /// Bytes that the tail takes.
+    /// Returns the size of the tail in bytes.
     #[cfg(test)]
     pub(super) fn tail_bytes(&self) -> usize {
         self.tail_bytes
     }
 
-    /// The entries of `range` that there are, up to `bytes_max` of payload but at least one.
+    /// Locates the existing entries in `range`, up to `bytes_max` of payload but at least one.
     pub(super) fn places(&self, range: Range<u64>, bytes_max: u64) -> Vec<Place> {
         let range = range.start.max(self.first)..range.end.min(self.next());
         let mut places =
@@ -212,7 +216,7 @@ impl Memory {
         Some(Place::There { index, file, epoch, offset: slot.offset, size: slot.size })
     }
 
-    /// Where the entry before index `from` stands.
+    /// Returns the slot of the entry before index `from`.
     pub(super) fn slot_of(&self, from: u64) -> Option<Slot> {
         let index = from.checked_sub(1)?;
         self.slots.get(usize::try_from(index.checked_sub(self.first)?).ok()?).copied()
@@ -223,7 +227,7 @@ impl Memory {
         (self.first < self.next()).then_some(self.first)
     }
 
-    /// The point at offset `end` of segment `seq`, as things stand.
+    /// Builds the point at offset `end` of segment `seq` from the current state.
     pub(super) fn point(&self, seq: u64, end: u32, chain: Chain) -> Point {
         Point { seq, end, chain, next_index: self.last.map_or(0, |last| last.index + 1), vote: self.vote }
     }
@@ -233,7 +237,7 @@ impl Memory {
         self.segments.iter().map(|segment| u64::from(segment.end)).sum()
     }
 
-    /// The last entry before those segments at the end that hold `bytes`.
+    /// Returns the last entry before the newest segments that together hold at least `bytes`.
     pub(super) fn before_last(&self, bytes: u64) -> Option<u64> {
         let mut held = 0;
         for segment in self.segments.iter().rev() {
@@ -245,13 +249,14 @@ impl Memory {
         None
     }
 
-    /// The last entry of the segments before one that began at `limit` or earlier: all of them are older.
+    /// Returns the last entry before the newest segment started at or before `limit`. All entries up to it are older
+    /// than `limit`.
     pub(super) fn before(&self, limit: Timestamp) -> Option<u64> {
         let old = self.segments.iter().rposition(|segment| segment.began <= limit).unwrap_or(0);
         self.segments.iter().take(old).filter_map(|segment| segment.highest).max()
     }
 
-    /// Takes out the segments at the front that hold nothing but entries up to `purged`.
+    /// Removes and returns the leading segments that hold only entries up to `purged`.
     pub(super) fn take_purged(&mut self, purged: Option<LogId>) -> Vec<Segment> {
         let purged = purged.map(|purged| purged.index);
         let mut taken = Vec::new();
@@ -266,7 +271,7 @@ impl Memory {
 }
 
 impl Place {
-    /// The entry, read and checked if it is not at hand.
+    /// Returns the entry, reading and verifying it if it is not cached.
     pub(super) fn entry(self) -> io::Result<Entry> {
         match self {
             Self::Here(entry) => Ok(entry),

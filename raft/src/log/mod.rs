@@ -1,7 +1,7 @@
-//! The Raft log: entries and votes, durable before anyone is told, in files of our own.
+//! The Raft log: stores entries and votes in segment files, and acknowledges them only once they are durable.
 //!
-//! Reading order: [`record`] (what stands there), `segment` (the files), `memory` (what is at hand), `writer` (the only
-//! way in), `pace` (how long that takes), `shelf` (what happens besides), `recover` and `horizon` (how a log is found again),
+//! Suggested reading order: [`record`] (record format), `segment` (files), `memory` (index and cache), `writer` (the
+//! write path), `flush_timer` (flush latency), `segment_pool` (background work), `recover` and `horizon` (recovery),
 //! [`error`].
 
 pub mod record;
@@ -44,23 +44,24 @@ use pace::Pace;
 use shelf::Shelf;
 use writer::{Op, Writer};
 
-/// The least and the most bytes of a segment.
+/// The allowed range of segment sizes, in bytes.
 const SEGMENT_BYTES: std::ops::RangeInclusive<u32> = 16 << 10..=1 << 30;
-/// The first segment of a new log: small, so that a first start is quick.
+/// Size of the first segment of a new log. It is small so that the first start is fast.
 const FIRST_SEGMENT_BYTES: u32 = 4 << 20;
 
-/// Bounds of a log.
+/// Size and age limits of a log.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Bytes of a segment.
+    /// Size of a segment in bytes.
     pub segment_bytes: u32,
     /// Bytes of recent entries kept in memory after they were applied.
     pub tail_bytes: usize,
-    /// Bytes of entries kept in memory before they are applied; beyond them they are read again from the disk.
+    /// Bytes of unapplied entries cached in memory. Any beyond this are read back from disk.
     pub unapplied_bytes: usize,
-    /// Bytes that must stay free on the disk; with less, [`Log::is_full`] says so.
+    /// Bytes that must stay free on the disk. Below this, [`Log::is_full`] returns `true`.
     pub reserve_bytes: u64,
-    /// After so long a segment takes nothing more, and after so long again all in it may go: an entry is gone after twice that.
+    /// The age at which a segment is closed to new entries. After the same time again it may be purged, so an entry is
+    /// erased after twice this age.
     pub age_max: Duration,
 }
 
@@ -76,24 +77,24 @@ impl Default for Options {
     }
 }
 
-/// What the log stands on.
+/// The dependencies of a log.
 pub struct Ground {
     /// The file system.
     pub fs: Arc<dyn Fs>,
-    /// The folder; the log's own.
+    /// The directory, used only by this log.
     pub dir: PathBuf,
-    /// Where segment numbers come from.
+    /// The source of segment epochs.
     pub chance: Arc<dyn Entropy>,
-    /// By which segments grow old.
+    /// The clock that determines the age of segments.
     pub clock: Arc<dyn Clock>,
-    /// Called once, with the reason, when the log can no longer promise anything: the process must stop. It comes before
-    /// anyone who waits is told of the failure.
+    /// Called once with the reason when the log can no longer guarantee durability; the process must then stop. It is
+    /// called before any waiter is notified of the failure.
     pub failed: Box<dyn Fn(&str) + Send + Sync>,
-    /// True: no threads, everything happens in the caller. For simulations.
+    /// If true, no threads are spawned and all work runs in the caller. For simulations.
     pub inline: bool,
 }
 
-/// The log. Clones are the same log.
+/// A handle to the log. Clones share the log.
 #[derive(Clone)]
 pub struct Log(Arc<Inner>);
 
@@ -116,7 +117,7 @@ struct Shared {
     failure: OnceLock<String>,
     failed: Box<dyn Fn(&str) + Send + Sync>,
     full: AtomicBool,
-    /// The disk became full.
+    /// Notified when the disk becomes full.
     filled: Notify,
     starving: watch::Sender<bool>,
     flushes: AtomicU64,
@@ -131,10 +132,10 @@ struct Queue {
 }
 
 impl Log {
-    /// Opens the log in `ground.dir`, or makes it.
+    /// Opens the log in `env.dir`, creating it if necessary.
     ///
     /// # Errors
-    /// [`OpenError`]: what was found is not whole; nothing was changed.
+    /// [`OpenError`] if the existing log is damaged or incomplete. Nothing is changed.
     pub fn open(ground: Ground, options: Options) -> Result<Self, OpenError> {
         if !SEGMENT_BYTES.contains(&options.segment_bytes) {
             let (min, max) = (u64::from(*SEGMENT_BYTES.start()), u64::from(*SEGMENT_BYTES.end()));
@@ -145,11 +146,11 @@ impl Log {
             let path = path.clone();
             move |error| OpenError::Io { doing, path, error }
         };
-        fs.create_dir(&dir).map_err(io("make the folder", &dir))?;
-        let names = fs.list(&dir).map_err(io("list the folder", &dir))?;
+        fs.create_dir(&dir).map_err(io("create the directory", &dir))?;
+        let names = fs.list(&dir).map_err(io("list the directory", &dir))?;
         segment::finish_erasing(&*fs, &dir, &names).map_err(io("erase old segments in", &dir))?;
         let blanks = segment::blanks(&*fs, &dir, &names, options.segment_bytes);
-        let blanks = blanks.map_err(io("look at erased segments in", &dir))?;
+        let blanks = blanks.map_err(io("inspect erased segments in", &dir))?;
         let horizon_path = horizon::path(&dir);
         let found = horizon::Horizon::open(&*fs, &dir, names.iter().any(|name| name == "horizon"))
             .map_err(io("open", &horizon_path))?;
@@ -207,10 +208,10 @@ impl Log {
         Ok(())
     }
 
-    /// Appends entries that follow the last one. They can be read when this returns, and are durable when `done` is called.
+    /// Appends entries after the last one. They are readable when this returns, and durable when `done` is called.
     ///
     /// # Errors
-    /// The log has failed, or the entries do not follow.
+    /// The log has failed, or the entries are not consecutive.
     pub fn append(&self, entries: Vec<Entry>, done: Done) -> io::Result<()> {
         self.check()?;
         let mut memory = self.0.shared.memory();
@@ -222,11 +223,13 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the node's vote durable. It does not wait for entries that were appended before, which may wait for space: whoever
-    /// is told that they are durable must not conclude it from the vote.
+    /// Makes the node's vote durable.
+    ///
+    /// This does not wait for earlier appends, which may be waiting for disk space, so a durable vote does not imply
+    /// that they are durable.
     ///
     /// # Errors
-    /// The log has failed, or does now.
+    /// The log has already failed, or the write fails.
     pub fn save_vote(&self, vote: Vote) -> io::Result<()> {
         self.check()?;
         self.0.shared.memory().vote = Some(vote);
@@ -237,14 +240,16 @@ impl Log {
         Ok(())
     }
 
-    /// Whether `vote` is the node's, and durable.
+    /// Returns whether `vote` is the node's current vote and is durable.
     pub(crate) fn has_saved(&self, vote: Vote) -> bool {
         let memory = self.0.shared.memory();
         memory.vote == Some(vote) && memory.saved_vote == Some(vote)
     }
 
-    /// Forgets the vote of a node that founds a cluster, if no entry was durable when its first start was cut off: a vote without
-    /// an entry is what a node has that others called, and this one would wait for them. It can only have been for itself.
+    /// Clears the vote of a bootstrapping node whose first start was interrupted before any entry was durable.
+    ///
+    /// A vote without entries looks like a joining node that a cluster has contacted, so this node would wait for a
+    /// leader. The vote can only have been for itself.
     pub(crate) fn found_anew(&self) {
         let mut memory = self.0.shared.memory();
         if memory.last.is_none() {
@@ -252,65 +257,66 @@ impl Log {
         }
     }
 
-    /// Voids all entries after `last`; all, if it is `None`.
+    /// Removes all entries after `last`, or all entries if it is `None`.
     pub fn truncate_after(&self, last: Option<LogId>) {
         let from = last.map_or(0, |last| last.index + 1);
         self.0.shared.memory().truncate(from, last);
         self.submit(vec![Op::Truncate(from)]);
     }
 
-    /// Lets entries up to `upto` go. Segments with nothing else are erased in the background.
+    /// Purges the entries up to `upto`. Segments that hold no other entries are erased in the background.
     pub fn purge(&self, upto: LogId) {
         self.0.shared.memory().purge(upto);
         self.submit(vec![Op::Purge(upto)]);
     }
 
-    /// Begins a new segment if the present one is old.
+    /// Starts a new segment if the current one has reached `age_max`.
     pub fn renew(&self) {
         self.submit(vec![Op::Renew(self.0.shared.old())]);
     }
 
-    /// The last entry that is too old to stay; `None` if none is.
+    /// Returns the index of the last expired entry, if any.
     pub fn outdated(&self) -> Option<u64> {
         let old = self.0.shared.old();
         let memory = self.0.shared.memory();
         memory.before(old).filter(|index| Some(*index) > memory.purged.map(|purged| purged.index))
     }
 
-    /// The age at which entries begin to be too old.
+    /// Returns [`Options::age_max`].
     pub fn age_max(&self) -> Duration {
         self.0.shared.options.age_max
     }
 
-    /// Notes how far entries are committed. It becomes durable with the next append.
+    /// Records the commit index. It becomes durable with the next append.
     pub fn set_committed(&self, committed: Option<LogId>) {
         self.0.shared.memory().committed = committed;
     }
 
-    /// Calls `done` when everything asked before is durable.
+    /// Calls `done` once all earlier operations are durable.
     pub fn flush(&self, done: Done) {
         self.submit(vec![Op::Flush(done)]);
     }
 
-    /// Tells when everything asked before is durable. Without a word if the log is closed first.
+    /// Returns a receiver that is notified once all earlier operations are durable. It disconnects if the log is closed
+    /// first.
     pub(crate) fn flushing(&self) -> mpsc::Receiver<io::Result<()>> {
         let (sender, receiver) = mpsc::channel();
         self.flush(Box::new(move |result| drop(sender.send(result))));
         receiver
     }
 
-    /// Waits until everything asked before is durable.
+    /// Blocks until all earlier operations are durable.
     ///
     /// # Errors
-    /// It never will be.
+    /// The log has failed or is closed.
     pub(crate) fn flush_now(&self) -> io::Result<()> {
         self.flushing().recv().unwrap_or_else(|_| Err(closed()))
     }
 
-    /// Returns when the entries up to `index` are durable, or others are in their place.
+    /// Waits until the entries up to `index` are durable or have been overwritten.
     ///
     /// # Errors
-    /// They never will be.
+    /// The log has failed or is closed.
     pub(crate) async fn durable(&self, index: u64) -> io::Result<()> {
         if self.is_durable(index) {
             return Ok(());
@@ -320,15 +326,15 @@ impl Log {
         receiver.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    /// Entries below `index` were applied: they need not stay in memory.
+    /// Marks the entries below `index` as applied, so they may be evicted from memory.
     pub fn release(&self, index: u64) {
         let mut memory = self.0.shared.memory();
         memory.released = index;
         memory.trim(&self.0.shared.options);
     }
 
-    /// The entries of `range` that there are, in order without a gap; at least one if there is one, and no more after
-    /// `bytes_max` of payload.
+    /// Reads the existing entries in `range`, in order and without gaps. Stops at `bytes_max` of payload, but returns
+    /// at least one entry if there is one.
     ///
     /// # Errors
     /// A segment cannot be read, or an entry in it is damaged.
@@ -343,7 +349,7 @@ impl Log {
             }
             read => read,
         };
-        // What cannot be read was acknowledged once: going on without it would be a lie.
+        // The unreadable entry was acknowledged, so the node cannot safely continue without it.
         read.inspect_err(|error| self.0.shared.fail(&error.to_string()))
     }
 
@@ -352,7 +358,7 @@ impl Log {
         self.0.shared.memory().is_at_hand(index)
     }
 
-    /// Whether the entry `index` is durable, and not only queued.
+    /// Returns whether entry `index` is durable rather than only queued.
     pub fn is_durable(&self, index: u64) -> bool {
         index < self.0.shared.memory().durable_next()
     }
@@ -362,89 +368,89 @@ impl Log {
         self.0.shared.memory().vote
     }
 
-    /// How far entries were known to be committed.
+    /// Returns the last entry known to be committed.
     pub fn committed(&self) -> Option<LogId> {
         self.0.shared.memory().committed
     }
 
-    /// The last entry that was let go.
+    /// Returns the last purged entry.
     pub fn purged(&self) -> Option<LogId> {
         self.0.shared.memory().purged
     }
 
-    /// The last entry; the purged one if there is none.
+    /// Returns the last entry, or the last purged entry if the log is empty.
     pub fn last(&self) -> Option<LogId> {
         self.0.shared.memory().last
     }
 
-    /// Bytes that all segments take.
+    /// Returns the bytes used in all segments.
     pub fn bytes(&self) -> u64 {
         self.0.shared.memory().bytes()
     }
 
-    /// The last entry that may go if the segments at the end that hold `bytes` are to stay; `None` if none may.
+    /// Returns the last entry that can be purged while retaining the newest segments that hold `bytes`, if any.
     pub fn before_last(&self, bytes: u64) -> Option<u64> {
         self.0.shared.memory().before_last(bytes)
     }
 
-    /// Whether the disk is too full to take more. What is asked nevertheless waits until there is room.
+    /// Returns whether the disk is too full to accept writes. Operations submitted anyway wait for space.
     pub fn is_full(&self) -> bool {
         self.0.shared.is_full()
     }
 
-    /// Whether `bytes` more may be written beside the log: the reserve stays.
+    /// Returns whether `bytes` more can be written to the log's disk without using the reserve.
     ///
     /// # Errors
-    /// The free space cannot be asked for.
+    /// The free space cannot be queried.
     pub fn has_room(&self, bytes: u64) -> io::Result<bool> {
         let shared = &self.0.shared;
         Ok(shared.fs.available(&shared.dir)? >= bytes.saturating_add(shared.options.reserve_bytes))
     }
 
-    /// Returns when the disk became full.
+    /// Waits until the disk becomes full.
     pub async fn filled(&self) {
         self.0.shared.filled.notified().await;
     }
 
-    /// Entries cannot be applied for want of space: the disk counts as full until [`Log::unmark_full`], whatever it says
-    /// of itself.
+    /// Reports that entries cannot be applied for lack of space. The disk counts as full until [`Log::unmark_full`],
+    /// regardless of its reported free space.
     pub fn mark_full(&self) {
         self.0.shared.shelf.mark_unapplied(&self.0.shared, true);
     }
 
-    /// What could not be applied is: whether the disk is full is a matter of its free space again.
+    /// Reverts [`Log::mark_full`], so free space again determines whether the disk is full.
     pub fn unmark_full(&self) {
         self.0.shared.shelf.mark_unapplied(&self.0.shared, false);
     }
 
-    /// Whether what was applied waits for space in the state's database: the disk counts as full as long as it does, and nobody
-    /// who was promised something has to wait.
+    /// Sets whether applied changes are waiting for space in the state database. The disk counts as full meanwhile, but
+    /// no accepted write is blocked.
     pub fn mark_unsettled(&self, unsettled: bool) {
         self.0.shared.shelf.mark_unsettled(&self.0.shared, unsettled);
     }
 
-    /// Whether entries wait to be applied for something else than space here: nothing is refused for that, and a stop does not
-    /// wait for it.
+    /// Sets whether applying entries is blocked by something other than space on this disk. Writes are not rejected
+    /// because of it, and shutdown does not wait for it.
     pub fn mark_held(&self, held: bool) {
         self.0.shared.shelf.mark_held(&self.0.shared, held);
     }
 
-    /// Bytes that must be free on a full disk for it not to count as full.
+    /// Returns the free bytes required for the disk to stop counting as full.
     pub fn needed_bytes(&self) -> u64 {
         self.0.shared.shelf.needed_bytes(&self.0.shared)
     }
 
-    /// Turns true while something that was accepted waits for space, in the log or on its way out of it.
+    /// Returns a receiver that is `true` while an accepted write is waiting for space, to be appended or to be applied.
     pub fn starving(&self) -> watch::Receiver<bool> {
         self.0.shared.starving.subscribe()
     }
 
-    /// How many flushes there were.
+    /// Returns the number of flushes so far.
     pub fn flushes(&self) -> u64 {
         self.0.shared.flushes.load(Ordering::Relaxed)
     }
 
-    /// How long it took the last time to make something durable; how long it has been at it, if that is more already.
+    /// Returns the duration of the last flush, or of the current one if that is already longer.
     pub fn flush_time(&self) -> Duration {
         self.0.shared.pace.time()
     }
@@ -454,11 +460,11 @@ impl Log {
         self.0.shared.incarnation
     }
 
-    /// Makes everything durable, the committed position and the horizon included, and ends the threads. Does not wait for
-    /// space.
+    /// Makes everything durable, including the commit index and the horizon, and stops the threads. Does not wait for
+    /// disk space.
     ///
     /// # Errors
-    /// Something could not be written.
+    /// A write failed.
     pub fn close(&self) -> io::Result<()> {
         self.0.shared.shelf.close();
         let flushed = self.flush_now();
@@ -485,18 +491,18 @@ impl Log {
     }
 }
 
-/// What whoever waits for a log is told that was closed.
+/// Returns the error for waiters of a closed log.
 pub(crate) fn closed() -> io::Error {
     io::Error::other("the raft log is closed")
 }
 
 impl Inner {
-    /// Ends the threads, and waits for them, so that nobody works in the folder any more.
+    /// Stops and joins the threads, so nothing accesses the directory afterwards.
     fn stop_threads(&self) {
         self.queue.close();
         self.shared.shelf.stop();
         let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
-        // The last handle may go on one of them: what they call when something is durable may hold one.
+        // The last handle may be dropped on one of these threads, since a completion callback may own one.
         for thread in threads.into_iter().filter(|thread| thread.thread().id() != thread::current().id()) {
             drop(thread.join());
         }
@@ -524,12 +530,12 @@ impl Shared {
         }
     }
 
-    /// As [`Shared::fail`] on a clean way out: nothing more is taken, and nobody is alarmed.
+    /// Like [`Shared::fail`], but for a clean shutdown: rejects further operations without calling the failure hook.
     fn end(&self, message: &str) {
         drop(self.failure.set(message.to_owned()));
     }
 
-    /// What began then or earlier is old.
+    /// Returns the time at or before which a segment must have started to count as old.
     fn old(&self) -> Timestamp {
         let age_ns = i64::try_from(self.options.age_max.as_nanos()).unwrap_or(i64::MAX);
         Timestamp(self.clock.now().0.saturating_sub(age_ns))
@@ -539,7 +545,7 @@ impl Shared {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Says so once per change. `needed` bytes must be free for a full disk not to be one.
+    /// Sets the disk-full flag and logs each change. `needed` is the free space required to clear it.
     fn set_full(&self, full: bool, needed: u64) {
         if self.full.swap(full, Ordering::Relaxed) == full {
             return;
@@ -547,15 +553,15 @@ impl Shared {
         let (dir, free) = (self.dir.display(), self.fs.available(&self.dir).unwrap_or_default());
         if full {
             self.filled.notify_one();
-            // A quota may be less than the disk says it has: then all of it has to come from somewhere.
+            // A quota may be lower than the reported free space. In that case, report the whole amount as missing.
             let missing = needed.checked_sub(free).filter(|missing| *missing > 0).unwrap_or(needed);
             tracing::error!(
-                "the disk is full: {} MiB are left for `{dir}`, no writes are taken; free at least {} MiB",
+                "the disk is full: {} MiB are left for `{dir}`, writes are rejected; free at least {} MiB",
                 free >> 20,
                 missing.div_ceil(1 << 20)
             );
         } else {
-            tracing::info!("the disk has space again: writes are taken");
+            tracing::info!("the disk has space again: accepting writes");
         }
     }
 
@@ -563,16 +569,16 @@ impl Shared {
         self.starving.send_if_modified(|now| std::mem::replace(now, starving) != starving);
     }
 
-    /// Bytes of the next segment to be made: a new log begins with a small one.
+    /// Returns the size of the next segment. A new log starts with a small one.
     fn next_bytes(&self) -> u32 {
         let first = self.memory().segments.is_empty();
         if first { FIRST_SEGMENT_BYTES.min(self.options.segment_bytes) } else { self.options.segment_bytes }
     }
 
-    /// Looks at the free space, so that a full disk is known before something cannot be written.
+    /// Checks the free space, to detect a full disk before a write fails.
     fn watch_space(&self) {
         let short = || self.fs.available(&self.dir).ok().filter(|free| *free < self.options.reserve_bytes);
-        // Once more: what the shelf had may be free by now.
+        // Check again, because the pool may have freed its erased segments in the meantime.
         if !self.is_full() && short().is_some_and(|free| self.shelf.is_short(self, free)) && short().is_some() {
             self.shelf.mark_full(self);
         }
@@ -589,7 +595,7 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// Everything that is queued; waits for something. `None` once closed and empty.
+    /// Takes all queued operations, blocking while there are none. Returns `None` once the queue is closed and empty.
     fn take(&self) -> Option<Vec<Op>> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         while state.0.is_empty() {

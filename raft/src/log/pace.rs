@@ -1,9 +1,9 @@
-//! How long the log takes to make durable what it was given.
+//! Measures the flush latency of the log.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The flush under way, and the one before.
+/// Times the current and the previous flush.
 #[derive(Default)]
 pub(super) struct Pace(Mutex<State>);
 
@@ -18,12 +18,12 @@ impl Pace {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The writer has something to do.
+    /// Starts timing a batch of operations.
     pub(super) fn begin(&self) {
         self.state().began = Some(Instant::now());
     }
 
-    /// It is done. If nothing was `flushed` it did not need the disk.
+    /// Stops timing. The duration is recorded only if the batch `flushed` to disk.
     pub(super) fn end(&self, flushed: bool) {
         let mut state = self.state();
         if let Some(began) = state.began.take().filter(|_| flushed) {
@@ -31,7 +31,7 @@ impl Pace {
         }
     }
 
-    /// What the last one took; what the present one has taken, if that is more already.
+    /// Returns the duration of the last flush, or of the current one if that is already longer.
     pub(super) fn time(&self) -> Duration {
         let state = self.state();
         state.began.map_or(state.last, |began| began.elapsed().max(state.last))

@@ -1,17 +1,17 @@
-//! Records: what stands in a segment, to the byte. All numbers are little-endian.
+//! The on-disk record format. All numbers are little-endian.
 //!
 //! ```text
-//! length  u32   of the body; never 0, so that zeroes are no record
+//! length  u32   of the body; never 0, so zeroes are not a valid record
 //! crc     u32   CRC-32C of the length and of everything after this field
 //! kind    u8    entry, vote, truncate, committed, purge
-//! epoch   u64   of the segment: bytes of another file, or of this one's former life, do not pass
+//! epoch   u64   of the segment: rejects data from another file or from an earlier use of this one
 //! flushed u32   everything in this segment before this offset was durable when the record was written
-//! chain   [16]  SHA-256(chain of the record before ‖ kind ‖ body), cut to 16 bytes
+//! chain   [16]  SHA-256(chain of the previous record ‖ kind ‖ body), truncated to 16 bytes
 //! body
 //! ```
-//! `flushed` tells a torn write from damage: sectors of one write may reach the disk in any order, so an intact record
+//! `flushed` distinguishes a torn write from damage. Sectors may reach the disk in any order, so an intact record
 //! after a broken one proves nothing by itself; but a record that was written *after* the broken one was durable proves
-//! that acknowledged bytes are gone.
+//! that acknowledged bytes were lost.
 
 use bytes::Bytes;
 use openraft::{BasicNode, EntryPayload};
@@ -19,22 +19,22 @@ use sha2::{Digest, Sha256};
 
 use crate::types::{Batch, Entry, LogId, Membership, Vote, log_id};
 
-/// Bytes before the body.
+/// Size of the record header.
 pub const HEAD_BYTES: usize = 37;
-/// The largest body: a batch of the largest commands, with room.
+/// Maximum body size: a batch of the largest commands, plus headroom.
 pub const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// A running hash over all records of the log.
 pub type Chain = [u8; 16];
 
-/// What a record says.
+/// A decoded record.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Record {
     /// An entry of the log.
     Entry(Entry),
     /// The node's vote.
     Vote(Vote),
-    /// All entries from this index on are void.
+    /// Removes all entries from this index on.
     Truncate(u64),
     /// Entries up to this one were committed when the record was written. A lower bound.
     Committed(LogId),
@@ -45,41 +45,41 @@ pub enum Record {
 /// A record's frame, checked, with its body not yet decoded.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
-    /// Which record.
+    /// The record type.
     pub kind: u8,
-    /// The segment's number.
+    /// The epoch of the segment.
     pub epoch: u64,
-    /// Durable up to here when this was written.
+    /// The durable end offset of the segment when the record was written.
     pub flushed: u32,
-    /// The chain with this record.
+    /// The hash chain including this record.
     pub chain: Chain,
-    /// The record's own bytes.
+    /// The encoded body.
     pub body: &'a [u8],
 }
 
-/// Why bytes are not a record.
+/// The reason that bytes are not a valid frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FrameError {
     /// Zeroes: nothing was ever written here.
     Blank,
-    /// The bytes end before the record does; so many are needed.
+    /// The input ends before the record does. Carries the number of bytes required.
     Short(usize),
-    /// Broken: length or checksum.
+    /// The length or checksum is invalid.
     Broken,
 }
 
-/// Why a body is not what its kind says. The frame was intact, so another version of the program wrote it.
+/// A record whose body cannot be decoded. Its frame is intact, so a different version of the program wrote it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a record of kind {kind} that this version of keyward does not know")]
+#[error("a record of kind {kind} is not supported by this version of keyward")]
 pub struct Unknown {
     /// The record's kind.
     pub kind: u8,
 }
 
-/// Reads the frame at the start of `bytes`. Never panics, whatever the bytes.
+/// Parses the frame at the start of `bytes`. Never panics.
 ///
 /// # Errors
-/// [`FrameError`], see there.
+/// [`FrameError`] if there is no complete, valid frame.
 pub fn frame(bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
     let Some((head, rest)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
         return Err(FrameError::Short(HEAD_BYTES));
@@ -107,21 +107,21 @@ pub fn frame(bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
 }
 
 impl Frame<'_> {
-    /// Bytes of the whole record.
+    /// Returns the size of the record, including its header.
     pub fn size(&self) -> usize {
         HEAD_BYTES + self.body.len()
     }
 
-    /// What the record says.
+    /// Decodes the record.
     ///
     /// # Errors
-    /// [`Unknown`] if the body is not one that this version writes.
+    /// [`UnknownRecord`] if the body is not in a format that this version writes.
     pub fn record(&self) -> Result<Record, Unknown> {
         decode(self.kind, self.body).ok_or(Unknown { kind: self.kind })
     }
 }
 
-/// Decodes whatever can be found in `bytes`: the target of a fuzzer.
+/// Fuzzing entry point: runs the decoders on arbitrary `bytes`.
 pub fn decode_rubbish(bytes: &[u8]) {
     if let Ok(frame) = frame(bytes) {
         drop(frame.record());
@@ -140,16 +140,16 @@ pub fn chain(before: &Chain, kind: u8, body: &[u8]) -> Chain {
 }
 
 impl Record {
-    /// Appends the record to `out` and gives the chain after it.
+    /// Appends the record to `out` and returns the hash chain after it.
     pub fn write(&self, out: &mut Vec<u8>, epoch: u64, flushed: u32, before: &Chain) -> Chain {
         let start = out.len();
         out.resize(start + HEAD_BYTES, 0);
         let kind = self.encode(out);
         let Some((head, body)) = out.get_mut(start..).and_then(<[u8]>::split_first_chunk_mut::<HEAD_BYTES>) else {
-            return *before; // unreachable: the head was just made
+            return *before; // unreachable: the header was just reserved
         };
         let chain = chain(before, kind, body);
-        let length = u32::try_from(body.len()).unwrap_or(u32::MAX); // bounded by `BODY_BYTES_MAX` before it comes here
+        let length = u32::try_from(body.len()).unwrap_or(u32::MAX); // the caller enforces `BODY_BYTES_MAX`
         let (length_field, rest) = head.split_at_mut(4);
         length_field.copy_from_slice(&length.to_le_bytes());
         let fields = [&[0; 4][..], &[kind], &epoch.to_le_bytes(), &flushed.to_le_bytes(), &chain];
@@ -213,7 +213,7 @@ fn decode(kind: u8, body: &[u8]) -> Option<Record> {
     fields.0.is_empty().then_some(record)
 }
 
-/// Reads what [`put_entry`] wrote; `keep` makes a batch's own bytes of those it gets.
+/// Decodes the output of [`put_entry`]. `to_owned` converts a batch's slice into owned bytes.
 pub(crate) fn decode_entry(bytes: &[u8], keep: impl FnOnce(&[u8]) -> Bytes) -> Option<Entry> {
     let mut fields = Fields(bytes);
     let log_id = fields.log_id()?;
@@ -226,7 +226,7 @@ pub(crate) fn decode_entry(bytes: &[u8], keep: impl FnOnce(&[u8]) -> Bytes) -> O
     Some(Entry { log_id, payload })
 }
 
-/// A membership as bytes: format, sets of voters, nodes with their addresses.
+/// Encodes a membership: format version, voter sets, and nodes with their addresses.
 pub fn encode_membership(membership: &Membership) -> Vec<u8> {
     let mut out = vec![1];
     let count = |n: usize| u16::try_from(n).unwrap_or(u16::MAX).to_le_bytes();
@@ -281,7 +281,7 @@ fn checksum(head: &[u8; HEAD_BYTES], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, body)
 }
 
-/// Appends an entry: log id, kind, what it carries.
+/// Appends an entry: log ID, kind and payload.
 pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     put_log_id(out, &entry.log_id);
     match &entry.payload {
@@ -297,7 +297,7 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     }
 }
 
-/// Appends a vote: term, node, whether it won.
+/// Appends a vote: term, node, and whether it is committed.
 pub(crate) fn put_vote(out: &mut Vec<u8>, vote: &Vote) {
     put_u64s(out, &[vote.leader_id.term, vote.leader_id.node_id]);
     out.push(u8::from(vote.committed));
@@ -311,7 +311,7 @@ pub(crate) fn put_log_id(out: &mut Vec<u8>, id: &LogId) {
     put_u64s(out, &[id.index, id.leader_id.term, id.leader_id.node_id]);
 }
 
-/// Takes fields off the front of bytes.
+/// A cursor that reads fields from the front of a byte slice.
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn records_read_back_and_no_cut_or_flip_does() {
+    fn records_round_trip_and_reject_truncation_and_bit_flips() {
         for record in samples() {
             let mut bytes = Vec::new();
             let after = record.write(&mut bytes, 77, 4096, &[1; 16]);
@@ -411,7 +411,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rubbish_never_panics(bytes: Vec<u8>) {
+        fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             decode_rubbish(&bytes);
         }
     }

@@ -1,7 +1,7 @@
-//! Opening a log: reads every segment, cuts off what a power cut tore, and refuses everything else that is not whole.
+//! Log recovery: reads every segment, truncates a write torn by a power cut, and rejects any other damage.
 //!
-//! The rule: a broken record at the end of the last segment, after which nothing shows that it was once durable, was
-//! never acknowledged and is cut off. Any other break is damage. See [`record`](super::record) on what shows that.
+//! A broken record at the end of the last segment was never acknowledged, and is truncated, unless later data proves
+//! that it was once durable. Any other broken record is damage. See [`record`](super::record) for that proof.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,7 +19,7 @@ use crate::types::Vote;
 /// Bytes read at a time.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// A log as it was found.
+/// The state of a recovered log.
 pub(super) struct Recovered {
     pub(super) memory: Memory,
     pub(super) chain: Chain,
@@ -55,7 +55,7 @@ pub(super) fn recover(
                 break;
             }
             HeaderState::Good(_) | HeaderState::Blank | HeaderState::Broken => {
-                return Err(file.damaged(0, "its header is broken".to_owned()));
+                return Err(file.damaged(0, "its header is corrupt".to_owned()));
             }
         };
         if memory.segments.is_empty() {
@@ -82,7 +82,7 @@ pub(super) fn recover(
         }
     }
     let voted = |vote: Vote| (vote.leader_id.term, vote.leader_id.node_id, vote.committed);
-    // What was promised last may not have come into the log.
+    // The latest vote may be only in the horizon, not yet in the log.
     memory.vote = memory.vote.into_iter().chain(horizon.and_then(|point| point.vote)).max_by_key(|vote| voted(*vote));
     check_hole(dir, &memory)?;
     check_horizon(dir, &memory, horizon)?;
@@ -114,7 +114,7 @@ fn check_horizon(dir: &Path, memory: &Memory, horizon: Option<Point>) -> Result<
             point.seq, point.end, point.next_index, found.seq, found.end, found.next_index
         )),
         None if found.seq > 0 => {
-            lost("the file `horizon`, which says how far it reached, is missing or broken".to_owned())
+            lost("the file `horizon`, which records its durable end, is missing or corrupt".to_owned())
         }
         _ => Ok(()),
     }
@@ -176,7 +176,7 @@ impl SegmentFile {
         Ok(Header::read(self.bytes(0, RECORDS_AT as usize)?))
     }
 
-    /// The bytes of the record at `at`, or why there is none.
+    /// Returns the bytes of the record at `at`, or the reason there is no valid record.
     fn record_bytes(&mut self, at: u64) -> Result<Result<&[u8], FrameError>, OpenError> {
         let mut need = HEAD_BYTES;
         let length = self.length;
@@ -190,7 +190,7 @@ impl SegmentFile {
         }
     }
 
-    /// Takes all whole records into `memory` and gives the offset after the last one.
+    /// Replays all intact records into `memory` and returns the offset after the last one.
     fn replay(
         &mut self,
         header: &Header,
@@ -201,7 +201,7 @@ impl SegmentFile {
         let mut at = RECORDS_AT;
         loop {
             if horizon.is_some_and(|point| point.end == at && point.chain != *running) {
-                return Err(self.damaged(at.into(), "the records before do not agree with the horizon".to_owned()));
+                return Err(self.damaged(at.into(), "the preceding records do not match the horizon".to_owned()));
             }
             let seq = self.seq;
             let Ok(bytes) = self.record_bytes(at.into())? else { break };
@@ -229,7 +229,7 @@ impl SegmentFile {
                 }
                 Ok(Record::Truncate(from)) => self.truncate(memory, from),
                 Ok(Record::Committed(upto)) => {
-                    // WHY: others may have committed what was queued for this log only, and never came to stand in it.
+                    // Other nodes may have committed entries that were still queued here and never written.
                     if Some(upto) <= memory.last {
                         memory.committed = memory.committed.max(Some(upto));
                     }
@@ -252,7 +252,7 @@ impl SegmentFile {
             Some(index) => memory.places(index..from, 0).pop(),
             None => None,
         };
-        // The entry before may stand in the segment that is being read, which `memory` does not hold yet.
+        // The preceding entry may be in the segment being read, which `memory` does not hold yet.
         let last = match before {
             Some(place) => Some(place.entry().map_err(|error| error.to_string())?.log_id),
             None => memory.slot_of(from).map(|slot| self.log_id_at(slot)).transpose()?,
@@ -270,31 +270,32 @@ impl SegmentFile {
         }
     }
 
-    /// Erases what a torn write left from `at` on, unless it was once durable. What is before it is durable then.
+    /// Zeroes the remains of a torn write from `at` on, and fails if they were once durable. Also makes the data before
+    /// `at` durable.
     fn cut(&mut self, at: u32, epoch: u64) -> Result<(), OpenError> {
         let Some(rest) = self.rest(at)? else {
-            // WHY: a process that was killed may have written it and not flushed it.
+            // A killed process may have written the records without flushing them.
             return self.file.sync().map_err(self.io("flush the log segment"));
         };
         if let Some(proof) = later_proof(&rest, at, Some(epoch)) {
-            let what = format!("a broken record, and a whole one that was written after it at offset {proof}");
+            let what = format!("a corrupt record is followed by an intact, later one at offset {proof}");
             return Err(self.damaged(at.into(), what));
         }
         let end = at.saturating_add(u32::try_from(rest.len()).unwrap_or(u32::MAX));
         segment::fill(&*self.file, at, end)
             .and_then(|()| self.file.sync())
-            .map_err(self.io("cut the torn end off the log segment"))
+            .map_err(self.io("erase the torn end of the log segment"))
     }
 
-    /// The last segment has no header: it is a spare, or the first write to it was torn.
+    /// Handles a last segment without a valid header: it is a spare, or the first write to it was torn.
     fn never_flushed(&mut self, fs: &dyn Fs, dir: &Path, sizes: &[u32]) -> Result<Option<Spare>, OpenError> {
         if let Some(rest) = self.rest(0)? {
             if let Some(proof) = later_proof(&rest, 0, None) {
-                let what = format!("its header is broken, and a whole record was written after it at offset {proof}");
+                let what = format!("its header is corrupt and is followed by an intact, later record at offset {proof}");
                 return Err(self.damaged(0, what));
             }
             let end = u32::try_from(rest.len()).unwrap_or(u32::MAX);
-            segment::fill(&*self.file, 0, end).map_err(self.io("cut the torn end off the log segment"))?;
+            segment::fill(&*self.file, 0, end).map_err(self.io("erase the torn end of the log segment"))?;
         }
         match u32::try_from(self.length).ok().filter(|length| sizes.contains(length)) {
             Some(capacity) => {
@@ -303,7 +304,7 @@ impl SegmentFile {
             }
             None => {
                 let removed = fs.remove(&self.path).and_then(|()| fs.sync_dir(dir));
-                removed.map_err(self.io("remove the half-made log segment"))?;
+                removed.map_err(self.io("remove the incomplete log segment"))?;
                 Ok(None)
             }
         }
@@ -331,20 +332,21 @@ impl SegmentFile {
     }
 }
 
-/// The place of the last byte that is not zero. A segment is nearly all zeros: they are compared by the page.
+/// Returns the position of the last non-zero byte. Segments are mostly zeroes, so this compares whole pages.
 fn last_used(bytes: &[u8]) -> Option<usize> {
     const ZEROS: [u8; 4096] = [0; 4096];
     let (number, page) = bytes.chunks(ZEROS.len()).enumerate().rfind(|(_, page)| **page != ZEROS[..page.len()])?;
     page.iter().rposition(|byte| *byte != 0).map(|last| number * ZEROS.len() + last)
 }
 
-/// The offset of a whole record in `rest` (which starts at offset `at`) that was written when `at` was already durable.
+/// Returns the offset of an intact record in `rest` (which starts at offset `at`) that was written after `at` was
+/// durable.
 fn later_proof(rest: &[u8], at: u32, epoch: Option<u64>) -> Option<u64> {
     let number = |bytes: Option<&[u8]>| bytes?.try_into().ok().map(u32::from_le_bytes);
     (0..rest.len()).find_map(|start| {
         let candidate = rest.get(start..)?;
         let offset = u64::from(at) + start as u64;
-        // Cheap tests first: the checksum of every position would take hours.
+        // Do the cheap checks first: computing a checksum at every position would take hours.
         if !(1..=5).contains(candidate.get(8)?) {
             return None;
         }

@@ -1,5 +1,4 @@
-//! Segments: the files that the log consists of, filled with zeroes before they are used so that a flush never has to
-//! touch the file system's metadata.
+//! Log segment files. They are filled with zeroes before use, so a flush never has to update file system metadata.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,14 +9,13 @@ use keyward_model::Timestamp;
 use super::record::{Chain, Fields};
 use crate::fs::{File, Fs, Open};
 
-/// Where the records begin; before it stands the header, alone in its block.
+/// Offset of the first record. The header has the preceding block to itself.
 pub(super) const RECORDS_AT: u32 = 4096;
 
 const MAGIC: &[u8; 8] = b"KWRAFT\x00\x01";
 const HEADER_BYTES: usize = 52;
 
-/// Zeroes that are written at a time: few enough that a flush which comes between does not wait long. Aligned, so that
-/// they may go past the page cache.
+/// The zeroes written in one call: small enough not to delay a concurrent flush for long, and aligned for direct I/O.
 #[repr(align(4096))]
 struct Zeroes([u8; 256 << 10]);
 
@@ -26,15 +24,15 @@ static ZEROES: Zeroes = Zeroes([0; 256 << 10]);
 /// A segment that holds records, or will with the next flush.
 #[derive(Clone)]
 pub(super) struct Segment {
-    /// Its place among the segments: one more than that of the segment before.
+    /// The sequence number, one more than that of the previous segment.
     pub(super) seq: u64,
-    /// Drawn at random when it was put to use: only records with it belong here.
+    /// A random number chosen when the segment is activated. Only records with this epoch belong to it.
     pub(super) epoch: u64,
-    /// When it was put to use.
+    /// The time the segment was activated.
     pub(super) began: Timestamp,
-    /// Bytes that it can hold, header included.
+    /// Capacity in bytes, including the header.
     pub(super) capacity: u32,
-    /// Where the durable records end.
+    /// The end offset of the durable records.
     pub(super) end: u32,
     /// The highest index of the entries in it, valid or truncated since.
     pub(super) highest: Option<u64>,
@@ -42,25 +40,25 @@ pub(super) struct Segment {
     pub(super) file: Arc<dyn File>,
 }
 
-/// A segment of zeroes that waits to be used.
+/// A zero-filled segment that is ready for use.
 pub(super) struct Spare {
     pub(super) seq: u64,
     pub(super) capacity: u32,
     pub(super) file: Arc<dyn File>,
 }
 
-/// What stands at the front of a segment.
+/// The header of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     pub(super) seq: u64,
     pub(super) epoch: u64,
     /// The chain before the first record.
     pub(super) chain: Chain,
-    /// When the segment was put to use; 1970 where nobody wrote that down yet.
+    /// The time the segment was activated, or the Unix epoch if it was not recorded.
     pub(super) began: Timestamp,
 }
 
-/// What was found where a header should stand.
+/// The result of reading a segment header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum HeaderState {
     Good(Header),
@@ -69,7 +67,7 @@ pub(super) enum HeaderState {
 }
 
 impl Header {
-    /// The whole block before the records.
+    /// Encodes the header as the whole block before the records.
     pub(super) fn block(&self) -> Vec<u8> {
         let mut block = MAGIC.to_vec();
         block.extend(self.seq.to_le_bytes());
@@ -102,12 +100,12 @@ impl Header {
     }
 }
 
-/// The name of segment `seq` in `dir`.
+/// Returns the path of segment `seq` in `dir`.
 pub(super) fn path(dir: &Path, seq: u64) -> PathBuf {
     dir.join(format!("log-{seq:016x}"))
 }
 
-/// The number in a segment's name; `None` if it is not one.
+/// Parses the sequence number from a segment's file name, or returns `None` for any other name.
 pub(super) fn seq_of(name: &str) -> Option<u64> {
     number(name, "log-")
 }
@@ -117,8 +115,8 @@ fn number(name: &str, prefix: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok()
 }
 
-/// Makes a segment of zeroes, durable with its name. What was made before an error is taken away again. `pause` is called
-/// between two parts with the bytes that are done.
+/// Creates a zero-filled segment and makes it and its directory entry durable. The file is removed on error. `pause` is
+/// called between chunks with the number of bytes written.
 pub(super) fn prepare(fs: &dyn Fs, dir: &Path, seq: u64, capacity: u32, pause: impl FnMut(u32)) -> io::Result<Spare> {
     let path = path(dir, seq);
     let file = fs.open(&path, Open::New)?;
@@ -153,9 +151,11 @@ fn fill_slowly(file: &dyn File, from: u32, to: u32, mut pause: impl FnMut(u32)) 
     Ok(())
 }
 
-/// Erases a segment that is no longer needed: its bytes, then its name. It gets another name first, so that a half-erased
-/// one is not taken for damage. `pause` is called between two parts with the bytes that are done. If `keep` says so at the
-/// end, the file stays for [`reuse`]; gives whether it does.
+/// Zeroes and then removes a segment that is no longer needed.
+///
+/// The file is renamed first, so that a partly erased segment is not mistaken for damage. `pause` is called between
+/// chunks with the number of bytes written. If `keep` returns `true` at the end, the file is retained for [`reuse`].
+/// Returns whether it was retained.
 pub(super) fn erase(
     fs: &dyn Fs,
     dir: &Path,
@@ -177,12 +177,12 @@ pub(super) fn erase(
     Ok(stays)
 }
 
-/// Puts the erased segment `blank`, of `capacity` bytes, in the place of the next one, `seq`. WHY: what is overwritten once
-/// need not be filled with zeroes a second time.
+/// Renames the erased segment `blank`, of `capacity` bytes, to become segment `seq`. This avoids zero-filling a new
+/// file.
 pub(super) fn reuse(fs: &dyn Fs, dir: &Path, blank: u64, seq: u64, capacity: u32) -> io::Result<Spare> {
     let path = path(dir, seq);
     match fs.open(&path, Open::Existing) {
-        // To take its place would be to lose what is in it.
+        // Renaming over an existing segment would lose its records.
         Ok(_) => return Err(io::ErrorKind::AlreadyExists.into()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
@@ -192,13 +192,13 @@ pub(super) fn reuse(fs: &dyn Fs, dir: &Path, blank: u64, seq: u64, capacity: u32
     Ok(Spare { seq, capacity, file: fs.open(&path, Open::Existing)? })
 }
 
-/// Takes erased segments away.
+/// Removes erased segments.
 pub(super) fn discard(fs: &dyn Fs, dir: &Path, blanks: &[u64]) -> io::Result<()> {
     blanks.iter().try_for_each(|blank| fs.remove(&blank_path(dir, *blank)))?;
     fs.sync_dir(dir)
 }
 
-/// The erased segments of `capacity` bytes among `names`; others are taken away.
+/// Returns the erased segments of `capacity` bytes among `names`, and removes those of other sizes.
 pub(super) fn blanks(fs: &dyn Fs, dir: &Path, names: &[String], capacity: u32) -> io::Result<Vec<u64>> {
     let (mut found, mut others) = (Vec::new(), Vec::new());
     for seq in names.iter().filter_map(|name| number(name, "blank-")) {
@@ -215,7 +215,7 @@ fn blank_path(dir: &Path, seq: u64) -> PathBuf {
     dir.join(format!("blank-{seq:016x}"))
 }
 
-/// Ends what a crash interrupted.
+/// Completes erasures that a crash interrupted.
 pub(super) fn finish_erasing(fs: &dyn Fs, dir: &Path, names: &[String]) -> io::Result<()> {
     names.iter().filter(|name| name.starts_with("erase-")).try_for_each(|name| {
         let dead = dir.join(name);
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_reads_back_and_a_flipped_one_does_not() {
+    fn header_round_trips_and_rejects_bit_flips() {
         let header = Header { seq: 3, epoch: 0x0102_0304_0506_0708, chain: [9; 16], began: Timestamp(5) };
         let block = header.block();
         assert_eq!(block.len(), RECORDS_AT as usize);

@@ -1,5 +1,5 @@
-//! What happens to segments away from the write path: the next one is filled with zeroes ahead of time, old ones are
-//! erased, the horizon is moved on, and the space left on the disk is watched. One thread does all of it.
+//! Background segment maintenance. One thread zero-fills the next segment ahead of time, erases old segments, advances
+//! the horizon, and monitors free disk space.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,21 +10,21 @@ use super::Shared;
 use super::horizon::{Horizon, Point};
 use super::segment::{self, Segment, Spare};
 
-/// How often the free space of a full disk is looked at.
+/// Interval between free space checks while the disk is full.
 const SPACE_LOOK: Duration = Duration::from_secs(1);
 
-/// Erased segments that are kept for their next use: as many as the log lets go at once.
+/// Maximum number of erased segments retained for reuse: as many as the log purges at once.
 const BLANKS_MAX: usize = 4;
 
-/// Between two parts of a segment that is filled or erased while there is time: 8 MiB/s.
+/// Delay between chunks when filling or erasing a segment without urgency: 8 MiB/s.
 const PAUSE: Duration = Duration::from_millis(32);
-/// The same when the segment being written fills faster than the next one: 128 MiB/s.
+/// Delay between chunks when the active segment fills faster than the next is prepared: 128 MiB/s.
 const SHORT_PAUSE: Duration = Duration::from_millis(2);
 
-/// Segments in waiting, and what is to be done.
+/// The pool of spare segments, and the pending maintenance work.
 pub(super) struct Shelf {
     state: Mutex<State>,
-    /// WHY: apart, since it is held during a flush, and the writer needs the state.
+    /// A separate lock, because it is held during a flush and the writer needs `state`.
     horizon: Mutex<Horizon>,
     changed: Condvar,
 }
@@ -33,21 +33,21 @@ struct State {
     next: Option<Spare>,
     next_seq: u64,
     wanted: bool,
-    /// The writer waits for the next segment: no time for pauses.
+    /// The writer is waiting for the next segment, so do not throttle.
     awaited: bool,
     full: bool,
-    /// Entries wait for space to be applied: full, whatever the disk says of itself.
+    /// Entries are waiting for space to be applied. The disk counts as full, regardless of its reported free space.
     unapplied: bool,
-    /// What was applied waits for space in the state's database: full, too.
+    /// Applied changes are waiting for space in the state database. The disk counts as full.
     unsettled: bool,
-    /// Entries wait for something else to be applied.
+    /// Applying entries is blocked by something other than disk space.
     held: bool,
-    /// Nothing waits for space any more.
+    /// The log is closing, so operations fail instead of waiting for space.
     closing: bool,
     erase: VecDeque<Segment>,
-    /// Erased ones, each as large as the next one is to be. Only the thread adds and takes any.
+    /// Erased segments of the configured size. Only the maintenance thread adds and removes them.
     blanks: Vec<u64>,
-    /// Others need the space of the blanks.
+    /// The erased segments should be removed to free space.
     crowded: bool,
     horizon_due: bool,
     stop: bool,
@@ -79,26 +79,26 @@ impl Shelf {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks for the next segment.
+    /// Requests preparation of the next segment.
     pub(super) fn want_next(&self) {
         self.state().wanted = true;
         self.changed.notify_all();
     }
 
-    /// Asks for the horizon to be moved on.
+    /// Requests a horizon update.
     pub(super) fn want_horizon(&self) {
         self.state().horizon_due = true;
         self.changed.notify_all();
     }
 
-    /// Hands over segments to be erased.
+    /// Queues segments to be erased.
     pub(super) fn erase(&self, segments: Vec<Segment>) {
         self.state().erase.extend(segments);
         self.changed.notify_all();
     }
 
-    /// Whether a disk with only `free` bytes left, less than the reserve, counts as full. It does not if what the blanks take is
-    /// enough: they are given back then.
+    /// Returns whether a disk with `free` bytes left, less than the reserve, counts as full. If removing the erased
+    /// segments would free enough, schedules that and returns `false`.
     pub(super) fn is_short(&self, shared: &Shared, free: u64) -> bool {
         let mut state = self.state();
         let blank = state.blanks.len() as u64 * u64::from(shared.options.segment_bytes);
@@ -110,7 +110,7 @@ impl Shelf {
         false
     }
 
-    /// The disk has less space left than the reserve: nothing new until that has changed.
+    /// Marks the disk as full until its free space reaches the reserve again.
     pub(super) fn mark_full(&self, shared: &Shared) {
         let mut state = self.state();
         state.full = true;
@@ -118,7 +118,7 @@ impl Shelf {
         self.changed.notify_all();
     }
 
-    /// Entries wait, or wait no longer, for space to be applied.
+    /// Sets whether entries are waiting for space to be applied.
     pub(super) fn mark_unapplied(&self, shared: &Shared, unapplied: bool) {
         let mut state = self.state();
         state.unapplied = unapplied;
@@ -127,7 +127,7 @@ impl Shelf {
         self.changed.notify_all();
     }
 
-    /// What was applied waits, or waits no longer, for space in the state's database.
+    /// Sets whether applied changes are waiting for space in the state database.
     pub(super) fn mark_unsettled(&self, shared: &Shared, unsettled: bool) {
         let mut state = self.state();
         if std::mem::replace(&mut state.unsettled, unsettled) != unsettled {
@@ -142,31 +142,32 @@ impl Shelf {
         needed_bytes(shared, &self.state())
     }
 
-    /// Entries wait, or wait no longer, to be applied, for something else than space on this disk.
+    /// Sets whether applying entries is blocked by something other than space on this disk.
     pub(super) fn mark_held(&self, shared: &Shared, held: bool) {
         let mut state = self.state();
         state.held = held;
         tell(shared, &state);
     }
 
-    /// From here on nothing waits for space: what has none fails.
+    /// Makes operations fail from now on instead of waiting for space.
     pub(super) fn close(&self) {
         self.state().closing = true;
         self.changed.notify_all();
     }
 
-    /// Ends the thread once it has done what was asked.
+    /// Stops the thread once it has finished the pending work.
     pub(super) fn stop(&self) {
         self.state().stop = true;
         self.changed.notify_all();
     }
 
-    /// Whether the next segment is there to be taken.
+    /// Returns whether the next segment is ready.
     pub(super) fn has_next(&self) -> bool {
         self.state().next.is_some()
     }
 
-    /// Takes the next segment; waits for it if it is being made, or if the disk is full. `None`: it will not come.
+    /// Takes the next segment, waiting while it is being prepared or the disk is full. Returns `None` if the log has
+    /// failed or is closing.
     pub(super) fn take_next(&self, shared: &Shared) -> Option<Spare> {
         if shared.inline {
             self.work(shared);
@@ -178,7 +179,7 @@ impl Shelf {
                 return Some(spare);
             }
             if state.stop || (state.closing && state.full) {
-                shared.end("the raft log was closed before there was space for all of it");
+                shared.end("the raft log was closed while writes were waiting for disk space");
             }
             if shared.failed().is_some() {
                 return None;
@@ -194,14 +195,14 @@ impl Shelf {
     /// Makes the horizon durable now, with the newest vote.
     pub(super) fn write_horizon(&self, shared: &Shared) -> io::Result<()> {
         let mut horizon = self.horizon.lock().unwrap_or_else(PoisonError::into_inner);
-        // WHY: looked at only now. Whoever writes last writes the newest.
+        // Read after taking the lock, so that the last writer writes the newest values.
         let memory = shared.memory();
         let point = Point { vote: memory.vote, ..memory.durable };
         drop(memory);
         horizon.write(&point)
     }
 
-    /// The thread's body.
+    /// Runs the thread.
     pub(super) fn run(&self, shared: &Shared) {
         loop {
             self.work(shared);
@@ -220,7 +221,7 @@ impl Shelf {
         }
     }
 
-    /// Lets the disk serve others between two parts of a long work. What takes no time does not wait for its end.
+    /// Yields the disk between two chunks of a long operation, and runs any quick tasks meanwhile.
     fn pause(&self, shared: &Shared, time: Duration) {
         if shared.inline {
             return;
@@ -232,11 +233,11 @@ impl Shelf {
         }
     }
 
-    /// Moves the horizon on, puts an erased segment in the place of the next one, and gives back the space of the others, as
-    /// far as that is to be done.
+    /// Runs the pending quick tasks: advancing the horizon, reusing an erased segment as the next one, and removing the
+    /// other erased segments.
     fn do_quick(&self, shared: &Shared) -> Result<(), (&'static str, io::Error)> {
         let mut state = self.state();
-        // The horizon goes first: it must not name a segment that is gone.
+        // Write the horizon first, so that it never refers to a removed segment.
         if std::mem::take(&mut state.horizon_due) {
             drop(state);
             self.write_horizon(shared).map_err(|error| ("write the horizon", error))?;
@@ -248,7 +249,7 @@ impl Shelf {
             let seq = state.next_seq;
             drop(state);
             let spare = segment::reuse(&*shared.fs, &shared.dir, blank, seq, shared.options.segment_bytes);
-            self.put_next(spare.map_err(|error| ("use an erased segment again", error))?);
+            self.put_next(spare.map_err(|error| ("reuse an erased segment", error))?);
             state = self.state();
         }
         if !state.blanks.is_empty() && (state.full || state.crowded) {
@@ -256,7 +257,7 @@ impl Shelf {
             drop(state);
             segment::discard(&*shared.fs, &shared.dir, &blanks).map_err(|error| ("remove an old segment", error))?;
             state = self.state();
-            // Only now: until it is free, what they take counts as what can be had.
+            // Clear only after removal, so that their space counts as reclaimable until it is actually free.
             state.blanks.clear();
         }
         state.crowded = false;
@@ -273,27 +274,27 @@ impl Shelf {
 
     fn give_up(&self, shared: &Shared, doing: &str, error: &io::Error) {
         shared.fail(&format!("cannot {doing} of the raft log in `{}`: {error}", shared.dir.display()));
-        // Who looked before this waits by now, and is woken.
+        // Taking the lock ensures that a thread that checked before the failure is waiting by now and gets woken.
         drop(self.state());
         self.changed.notify_all();
     }
 
-    /// After `done` of the `bytes` of a segment that is filled with zeroes.
+    /// Returns the delay after `done` of `bytes` have been zeroed in a segment.
     fn pause_after(&self, shared: &Shared, done: u32, bytes: u32) -> Duration {
         if shared.is_full() {
-            // There are no writes to be in the way of; there would be, were it not for this.
+            // There are no writes to compete with, and finishing sooner lets them resume.
             return SHORT_PAUSE;
         }
         let state = self.state();
         if !state.wanted {
-            // The more there is to erase, the shorter.
+            // The longer the erase queue, the shorter the delay.
             return PAUSE / u32::try_from(state.erase.len()).unwrap_or(u32::MAX).saturating_add(1);
         }
         drop(state);
         if is_ahead(shared, done, bytes) { PAUSE } else { SHORT_PAUSE }
     }
 
-    /// Does all that is to be done now.
+    /// Runs all pending work.
     pub(super) fn work(&self, shared: &Shared) {
         if shared.failed().is_some() {
             return;
@@ -309,12 +310,12 @@ impl Shelf {
             self.do_quick(shared)?;
             let mut state = self.state();
             if state.is_quick() {
-                continue; // asked for in between
+                continue; // requested in the meantime
             }
-            // What is erased may be the next one.
+            // An erased segment can become the next one.
             let reusable = state.erase.front().is_some_and(|old| old.capacity == shared.options.segment_bytes);
             if state.wanted && !no_space && !reusable {
-                // There is no blank, and there will be none before this is done.
+                // There is no erased segment, and none can appear before this finishes.
                 let seq = state.next_seq;
                 drop(state);
                 match self.prepare(shared, seq) {
@@ -323,7 +324,7 @@ impl Shelf {
                         self.state().full = true;
                         no_space = true;
                     }
-                    Err(error) => return Err(("make the next segment", error)),
+                    Err(error) => return Err(("create the next segment", error)),
                 }
             } else if let Some(segment) = state.erase.pop_front() {
                 drop(state);
@@ -333,7 +334,7 @@ impl Shelf {
             }
         };
         if state.full || shared.is_full() {
-            let free = shared.fs.available(&shared.dir).map_err(|error| ("ask for the free space", error))?;
+            let free = shared.fs.available(&shared.dir).map_err(|error| ("query the free space", error))?;
             state.full = state.unapplied || state.unsettled || state.wanted || free < shared.options.reserve_bytes;
             tell(shared, &state);
         }
@@ -342,7 +343,7 @@ impl Shelf {
         Ok(())
     }
 
-    /// Makes segment `seq`, if it has room: what is left of a full disk is left to others.
+    /// Creates segment `seq` if it fits, so that a failed attempt does not use up the last free space.
     fn prepare(&self, shared: &Shared, seq: u64) -> io::Result<Spare> {
         let bytes = shared.next_bytes();
         if shared.fs.available(&shared.dir)? < bytes.into() {
@@ -352,7 +353,7 @@ impl Shelf {
         segment::prepare(&*shared.fs, &shared.dir, seq, bytes, pause)
     }
 
-    /// Erases a segment. It is kept if it can be the next one, or a later one where the disk has plenty of space.
+    /// Erases a segment. It is retained if it can be the next segment, or a later one if there is plenty of space.
     fn erase_one(&self, shared: &Shared, segment: &Segment) -> io::Result<()> {
         let bytes = shared.options.segment_bytes;
         let pause = |done| self.pause(shared, self.pause_after(shared, done, segment.capacity));
@@ -371,21 +372,21 @@ impl Shelf {
 }
 
 impl State {
-    /// Whether there is something to do that takes no time.
+    /// Returns whether a quick task is pending.
     fn is_quick(&self) -> bool {
         self.horizon_due || (!self.blanks.is_empty() && (self.wanted || self.full || self.crowded))
     }
 
-    /// Whether there is something to do that needs no further space.
+    /// Returns whether there is pending work that is not blocked by a full disk.
     fn is_due(&self) -> bool {
         self.is_quick() || !self.erase.is_empty() || (self.wanted && !self.full)
     }
 }
 
-/// Tells everyone who asks, without this lock, how `state` stands.
+/// Publishes the disk-full and stalled flags, which are read without this lock.
 fn tell(shared: &Shared, state: &State) {
     shared.set_full(state.full, needed_bytes(shared, state));
-    // Whoever hears of this finds the disk full.
+    // Set this second, so that a task woken by it sees the disk as full.
     shared.set_starving(state.unapplied || state.held || (state.awaited && state.full));
 }
 
@@ -394,8 +395,8 @@ fn needed_bytes(shared: &Shared, state: &State) -> u64 {
     shared.options.reserve_bytes.saturating_add(segment.into())
 }
 
-/// Whether a larger part of the next segment is ready, `done` of `bytes`, than of the one being written is used; by an
-/// eighth, since it must be ready first.
+/// Returns whether preparation of the next segment (`done` of `bytes`) is ahead of the active segment's fill level by
+/// at least an eighth. The margin is needed because it must finish first.
 fn is_ahead(shared: &Shared, done: u32, bytes: u32) -> bool {
     let memory = shared.memory();
     let (end, capacity) = memory.segments.back().map_or((0, 1), |segment| (segment.end, segment.capacity));
@@ -403,7 +404,7 @@ fn is_ahead(shared: &Shared, done: u32, bytes: u32) -> bool {
     done * capacity > (end + capacity / 8) * bytes
 }
 
-/// The disk or the quota has no space left.
+/// Returns whether `error` means that the disk or quota is full.
 fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

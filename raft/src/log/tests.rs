@@ -34,13 +34,13 @@ fn open(fs: &SimFs) -> Result<Log, OpenError> {
     Log::open(ground(fs, true), OPTIONS)
 }
 
-/// An entry whose bytes tell its term and index.
+/// Builds an entry whose payload is derived from its term and index.
 fn entry(term: u64, index: u64, size: usize) -> Entry {
     let fill = u8::try_from((term * 31 + index * 7) % 251).unwrap();
     Entry { log_id: log_id(term, 1, index), payload: EntryPayload::Normal(Batch::new(Bytes::from(vec![fill; size]))) }
 }
 
-/// One record of the workload, as the log's users see it.
+/// One operation of the workload.
 #[derive(Clone, Debug)]
 enum Act {
     Entry(Entry),
@@ -50,7 +50,7 @@ enum Act {
     Renew,
 }
 
-/// What a log holds.
+/// The observable contents of a log.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Content {
     vote: Option<Vote>,
@@ -90,7 +90,7 @@ impl Content {
     }
 }
 
-/// Acts in groups; each group is one flush.
+/// Returns the workload as groups of actions. Each group is one flush.
 fn workload() -> Vec<Vec<Act>> {
     let mut groups = vec![vec![Act::Vote(Vote::new(1, 1))], vec![Act::Vote(Vote::new_committed(1, 1))]];
     for index in 0..12 {
@@ -108,7 +108,7 @@ fn workload() -> Vec<Vec<Act>> {
     groups
 }
 
-/// Runs the workload until it fails; gives how many acts were acknowledged and how many were asked.
+/// Runs the workload until it fails. Returns the numbers of acknowledged and submitted actions.
 fn run(log: &Log, groups: &[Vec<Act>]) -> (usize, usize) {
     let (sender, receiver) = mpsc::channel();
     let (mut asked, mut known) = (0, 0);
@@ -132,7 +132,7 @@ fn run(log: &Log, groups: &[Vec<Act>]) -> (usize, usize) {
                 Act::Entry(entry) => {
                     memory.append(entry.clone()).unwrap();
                     memory.released = entry.log_id.index;
-                    // What the workload voids later was never committed.
+                    // Entries that the workload later truncates are never committed.
                     if !matches!((entry.log_id.leader_id.term, entry.log_id.index), (1, 17..) | (2, 25..)) {
                         memory.committed = Some(entry.log_id);
                     }
@@ -161,7 +161,7 @@ fn run(log: &Log, groups: &[Vec<Act>]) -> (usize, usize) {
 }
 
 #[test]
-fn whatever_was_acknowledged_survives_a_power_cut_at_any_step() {
+fn acknowledged_writes_survive_power_cut_at_any_step() {
     let groups = workload();
     let acts: Vec<Act> = groups.concat();
     let mut step = 0;
@@ -173,7 +173,7 @@ fn whatever_was_acknowledged_survives_a_power_cut_at_any_step() {
             Err(_) => (0, 0),
         };
         let finished = fs.steps() < step;
-        // Killed instead, started again, and only then without power: what was found once is found again.
+        // Kill, restart, and only then cut power: whatever one recovery found, the next must find too.
         let killed = fs.after_kill();
         let what = format!("kill at step {step}");
         let found = open(&killed).map(|log| Content::of(&log)).unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -185,12 +185,12 @@ fn whatever_was_acknowledged_survives_a_power_cut_at_any_step() {
                 let what = format!("power cut at step {step}, {loss:?}, seed {seed}");
                 let log = open(&fs).unwrap_or_else(|error| panic!("{what}: {error}"));
                 let found = Content::of(&log);
-                assert!(log.committed() <= log.last(), "{what}: committed is what the log does not have");
+                assert!(log.committed() <= log.last(), "{what}: the commit index is beyond the end of the log");
                 let agrees = (known..=asked).find(|count| Content::after(&acts[..*count]) == found);
                 let Some(count) = agrees else {
                     panic!("{what}: acknowledged {known} of {asked}, found {found:#?}");
                 };
-                // Life goes on: what comes now is found next to what was there.
+                // The recovered log accepts new writes and retains the earlier ones.
                 let next = found.last.map_or(0, |last| last.index + 1);
                 let more = vec![Act::Entry(entry(9, next, 333)), Act::Vote(Vote::new(99, 1))];
                 assert_eq!(run(&log, std::slice::from_ref(&more)), (2, 2), "{what}");
@@ -210,7 +210,7 @@ fn whatever_was_acknowledged_survives_a_power_cut_at_any_step() {
 }
 
 #[test]
-fn an_error_of_the_disk_is_final_and_nobody_is_told_a_lie() {
+fn disk_error_is_fatal_and_never_acknowledged() {
     let groups = workload();
     let fs = SimFs::new();
     run(&open(&fs).unwrap(), &groups);
@@ -226,7 +226,7 @@ fn an_error_of_the_disk_is_final_and_nobody_is_told_a_lie() {
         let (known, asked) = run(&log, &groups);
         assert_eq!(calls.load(Ordering::SeqCst), 1, "step {step}");
         assert!(log.append(vec![entry(9, 99, 1)], Box::new(|_| {})).is_err());
-        // Whoever had asked before it failed, and comes to the writer after that, is told.
+        // An operation that reaches the writer after the failure gets an error.
         let (sender, told) = mpsc::channel();
         log.flush(Box::new(move |result| drop(sender.send(result))));
         assert!(told.recv().is_ok_and(|result| result.is_err()), "step {step}");
@@ -238,7 +238,7 @@ fn an_error_of_the_disk_is_final_and_nobody_is_told_a_lie() {
     }
 }
 
-/// A log with everything durable and its horizon at the end.
+/// Returns a file system with a cleanly closed log: everything is durable and the horizon is at the end.
 fn closed() -> SimFs {
     let fs = SimFs::new();
     let log = open(&fs).unwrap();
@@ -255,7 +255,7 @@ fn segments(fs: &SimFs) -> Vec<String> {
 }
 
 #[test]
-fn a_flipped_bit_anywhere_in_the_log_is_refused_with_file_and_offset() {
+fn rejects_bit_flip_anywhere_in_the_log() {
     let names = segments(&closed());
     for name in &names {
         let path = Path::new(DIR).join(name);
@@ -265,7 +265,7 @@ fn a_flipped_bit_anywhere_in_the_log_is_refused_with_file_and_offset() {
             let fs = closed();
             fs.damage(&path, at, &[bytes[at] ^ 4]);
             let message = match open(&fs) {
-                Ok(_) => panic!("{name} at {at} was taken"),
+                Ok(_) => panic!("{name} at {at} was accepted"),
                 Err(error) => error.to_string(),
             };
             assert!(message.contains("restore this node"), "{message}");
@@ -274,7 +274,7 @@ fn a_flipped_bit_anywhere_in_the_log_is_refused_with_file_and_offset() {
 }
 
 #[test]
-fn a_log_that_ends_before_its_horizon_is_refused() {
+fn rejects_log_that_ends_before_its_horizon() {
     let fs = closed();
     let names = segments(&fs);
     let active = Path::new(DIR).join(&names[names.len() - 2]);
@@ -295,7 +295,7 @@ fn a_log_that_ends_before_its_horizon_is_refused() {
 }
 
 #[test]
-fn purged_segments_are_gone_and_hold_nothing() {
+fn purge_frees_segments_and_removes_entries() {
     let fs = SimFs::new();
     let log = open(&fs).unwrap();
     for index in 0..40 {
@@ -311,13 +311,13 @@ fn purged_segments_are_gone_and_hold_nothing() {
 }
 
 #[test]
-fn a_purge_erases_nothing_before_it_is_written() {
+fn purge_erases_nothing_until_its_record_is_written() {
     let fs = SimFs::new();
     let log = open(&fs).unwrap();
     for index in 0..40 {
         run(&log, &[vec![Act::Entry(entry(1, index, 1000))]]);
     }
-    // The second one is asked for while the first one is on its way.
+    // The second purge is requested while the first is still queued.
     log.0.shared.memory().purge(log_id(1, 1, 10));
     log.0.shared.memory().purge(log_id(1, 1, 35));
     log.submit(vec![Op::Purge(log_id(1, 1, 10))]);
@@ -325,7 +325,7 @@ fn a_purge_erases_nothing_before_it_is_written() {
 }
 
 #[test]
-fn what_is_old_can_go_though_nothing_more_is_written() {
+fn entries_expire_without_further_writes() {
     let (fs, clock) = (SimFs::new(), Arc::new(ManualClock::new(Timestamp(7))));
     let open = || Log::open(Ground { clock: clock.clone(), ..ground(&fs, true) }, OPTIONS).unwrap();
     let log = open();
@@ -335,11 +335,11 @@ fn what_is_old_can_go_though_nothing_more_is_written() {
         log.renew();
         log.outdated()
     };
-    assert_eq!((look(&log, 99), segments(&fs).len()), (None, 2), "it is young");
-    assert_eq!((look(&log, 1), segments(&fs).len()), (None, 3), "what comes next goes elsewhere");
+    assert_eq!((look(&log, 99), segments(&fs).len()), (None, 2), "the segment is not old yet");
+    assert_eq!((look(&log, 1), segments(&fs).len()), (None, 3), "the segment was rotated");
     run(&log, &[vec![Act::Entry(entry(1, 1, 1000))]]);
     assert_eq!(look(&log, 99), None);
-    // How old something is outlives a restart.
+    // Segment age survives a restart.
     log.close().unwrap();
     let log = open();
     assert_eq!(look(&log, 1), Some(0));
@@ -355,15 +355,15 @@ fn what_is_old_can_go_though_nothing_more_is_written() {
     assert!(!holds(0) && holds(1));
     assert_eq!((look(&log, 100), log.vote()), (Some(1), Some(Vote::new(3, 1))));
 
-    // Where all of it was let go before, the next segment is enough.
+    // If all its entries are already purged, rotating the segment is enough to erase it.
     run(&log, &[vec![Act::Entry(entry(1, 2, 1000)), Act::Purge(log_id(1, 1, 2))]]);
-    assert!(holds(2), "it stands in the segment that is written to");
+    assert!(holds(2), "the entry is in the active segment");
     assert_eq!(look(&log, 100), None);
     assert!(!holds(2));
 }
 
 #[test]
-fn erased_segments_are_used_again_while_there_is_plenty_of_space() {
+fn erased_segments_are_reused_while_space_is_plentiful() {
     let fs = SimFs::new();
     let mut log = open(&fs).unwrap();
     let blanks = || {
@@ -394,11 +394,11 @@ fn erased_segments_are_used_again_while_there_is_plenty_of_space() {
     assert!(blanks() > 0);
     log.mark_full();
     log.0.shared.shelf.work(&log.0.shared);
-    assert_eq!(blanks(), 0, "others need the space more");
+    assert_eq!(blanks(), 0, "erased segments are removed on a full disk");
 }
 
 #[test]
-fn segments_are_used_again_while_the_writer_asks_for_more() {
+fn segments_are_reused_under_concurrent_writes() {
     const LAST: u64 = 30_000;
     let fs = SimFs::new();
     let log = Log::open(ground(&fs, false), OPTIONS).unwrap();
@@ -416,7 +416,7 @@ fn segments_are_used_again_while_the_writer_asks_for_more() {
 }
 
 #[test]
-fn entries_that_nobody_applies_do_not_fill_the_memory() {
+fn unapplied_entries_use_bounded_memory() {
     let fs = SimFs::new();
     let log = open(&fs).unwrap();
     for index in 0..60 {
@@ -430,7 +430,7 @@ fn entries_that_nobody_applies_do_not_fill_the_memory() {
 }
 
 #[test]
-fn a_full_disk_is_known_before_anything_is_lost_and_heals() {
+fn detects_full_disk_before_data_loss_and_recovers() {
     let fs = SimFs::new();
     let log = Log::open(ground(&fs, false), Options { reserve_bytes: 8 << 10, ..OPTIONS }).unwrap();
     let write = |index| {
@@ -446,7 +446,7 @@ fn a_full_disk_is_known_before_anything_is_lost_and_heals() {
         index += 1;
         assert!(index < 60, "the limit was never noticed");
     }
-    // What was accepted has room, though nothing new may come.
+    // An accepted write still fits, although new writes would be rejected.
     write(index);
     fs.limit(None);
     let woken = std::time::Instant::now();
@@ -460,7 +460,7 @@ fn a_full_disk_is_known_before_anything_is_lost_and_heals() {
 }
 
 #[test]
-fn a_close_does_not_wait_for_space_and_loses_nothing_that_was_acknowledged() {
+fn close_does_not_wait_for_space_or_lose_acknowledged_entries() {
     let fs = SimFs::new();
     let failures = Arc::new(Mutex::new(Vec::new()));
     let told = Arc::clone(&failures);
@@ -479,7 +479,7 @@ fn a_close_does_not_wait_for_space_and_loses_nothing_that_was_acknowledged() {
     append(0);
     receiver.recv().unwrap();
     fs.limit(Some(60 << 10));
-    // More than the segments there are can take: the last ones wait.
+    // Append more than the existing segments hold, so the last entries wait for space.
     (1..80).for_each(append);
     let woken = std::time::Instant::now();
     while !*log.starving().borrow() {
@@ -498,7 +498,7 @@ fn a_close_does_not_wait_for_space_and_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn a_vote_does_not_wait_for_entries_that_wait_for_space() {
+fn vote_is_not_blocked_by_entries_waiting_for_space() {
     let fs = SimFs::new();
     let log = Log::open(ground(&fs, false), OPTIONS).unwrap();
     fs.limit(Some(60 << 10));
@@ -515,7 +515,7 @@ fn a_vote_does_not_wait_for_entries_that_wait_for_space() {
 }
 
 #[test]
-fn a_large_record_passes_the_small_first_segment() {
+fn large_record_skips_the_small_first_segment() {
     let fs = SimFs::new();
     let options = Options { segment_bytes: 12 << 20, ..OPTIONS };
     let log = Log::open(ground(&fs, true), options).unwrap();

@@ -1,5 +1,5 @@
-//! The writer: the one place that appends to segments. It takes everything that is queued, writes it at once, flushes
-//! once, and only then tells those who wait. Its first error is its last act.
+//! The only code that appends to segments. It writes all queued operations at once, flushes once, and only then
+//! notifies the waiters. Any error is fatal.
 
 use std::io;
 use std::sync::Arc;
@@ -13,42 +13,42 @@ use super::record::{BODY_BYTES_MAX, Chain, Record};
 use super::segment::{Header, RECORDS_AT, Segment};
 use crate::types::{Entry, LogId, Vote};
 
-/// Whom to tell when something is durable, or that it will never be.
+/// A callback that is called once an operation is durable or has failed.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// What can be asked of the writer. The order of asking is the order in the log.
+/// An operation for the writer. Operations are written in submission order.
 pub(super) enum Op {
     Append(Vec<Entry>, Done),
-    /// What the node promised. It is durable elsewhere already: see [`Log::save_vote`](super::Log::save_vote).
+    /// The node's vote. It is made durable separately: see [`Log::save_vote`](super::Log::save_vote).
     Vote(Vote),
     Truncate(u64),
     Purge(LogId),
-    /// Begins a new segment if the present one has entries and was begun then or earlier.
+    /// Starts a new segment if the current one has entries and was started at or before this time.
     Renew(Timestamp),
-    /// Tells when everything asked before is durable; with it goes the committed position.
+    /// Writes the commit index, and calls back once all earlier operations are durable.
     Flush(Done),
 }
 
 /// The writer's own state.
 pub(super) struct Writer {
     chain: Chain,
-    /// Records that wait for the flush, in the active segment from its `end` on; a new segment's header is among them.
+    /// Unflushed records for the active segment, starting at its `end`. For a new segment this includes the header.
     buffer: Vec<u8>,
     placed: Vec<(LogId, Slot)>,
-    /// What was written so far. WHY: not from the memory, which is ahead by whatever is queued.
+    /// The values written so far. Those in `Memory` are ahead by whatever is still queued.
     vote: Option<Vote>,
     purged: Option<LogId>,
     committed: Option<LogId>,
 }
 
 impl Writer {
-    /// A writer that goes on where `memory` was recovered to.
+    /// Creates a writer that continues from the recovered `memory`.
     pub(super) fn new(chain: Chain, memory: &Memory) -> Self {
         let (vote, purged, committed) = (memory.vote, memory.purged, memory.committed);
         Self { chain, buffer: Vec::new(), placed: Vec::new(), vote, purged, committed }
     }
 
-    /// Does all of `ops` and tells everyone.
+    /// Performs `ops` and calls their callbacks.
     pub(super) fn process(&mut self, shared: &Shared, ops: Vec<Op>) {
         let mut waiting = Vec::new();
         let steps = ops_and_waiting(ops, &mut waiting);
@@ -60,7 +60,7 @@ impl Writer {
         };
         shared.pace.end(shared.flushes.load(Ordering::Relaxed) > flushes);
         if let Err(error) = &result {
-            // The hook comes before anyone is told anything: it may end the process.
+            // Call the failure hook before any callback, since it may end the process.
             shared.fail(&error.to_string());
         }
         for done in waiting {
@@ -80,14 +80,14 @@ impl Writer {
                     self.put(shared, &record)?;
                 }
                 Step::Committed => self.put_committed(shared)?,
-                // What was purged from the segment before can be erased now.
+                // The previous segment can now be erased if its entries are purged.
                 Step::Renew(limit) => purged |= self.renew(shared, limit)?,
             }
         }
         self.flush(shared)?;
         if purged {
             shared.shelf.want_horizon();
-            // WHY: not by what the memory says, where a later purge may stand that is not written yet.
+            // Do not use the purge position in `Memory`, which may include a later purge that is not written yet.
             let segments = shared.memory().take_purged(self.purged);
             if !segments.is_empty() {
                 shared.shelf.erase(segments);
@@ -107,7 +107,7 @@ impl Writer {
     fn put(&mut self, shared: &Shared, record: &Record) -> io::Result<()> {
         let bound = record.size_bound();
         if bound > BODY_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "a record is larger than the log takes"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "a record exceeds the maximum record size"));
         }
         let room = |segment: &Segment| {
             let used = segment.end as usize + self.buffer.len();
@@ -140,7 +140,7 @@ impl Writer {
         }
     }
 
-    /// Writes and flushes the buffer; from here on its records are the log's.
+    /// Writes and flushes the buffer, making its records durable.
     fn flush(&mut self, shared: &Shared) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -170,7 +170,7 @@ impl Writer {
             self.buffer = Vec::new();
         }
         if start == 0 {
-            // Only now is the segment part of the log; a second blank one behind a torn one would be a gap.
+            // The segment is part of the log only now. A second blank segment after a torn one would look like a gap.
             shared.shelf.want_next();
             shared.shelf.want_horizon();
         }
@@ -178,8 +178,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Puts the next segment to use before the present one is full, if that is old. Only if it is ready: nobody shall wait for
-    /// space because of this.
+    /// Switches to the next segment early if the current one is old. Does so only if the next one is ready, so that
+    /// rotation never waits for disk space.
     fn renew(&mut self, shared: &Shared, limit: Timestamp) -> io::Result<bool> {
         self.flush(shared)?;
         let is_old = |segment: &Segment| segment.highest.is_some() && segment.began <= limit;
@@ -190,7 +190,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Puts the next segment to use. It begins with what the node must not forget when the segments before are erased.
+    /// Switches to the next segment. It starts with the vote, purge and commit records, which must survive the erasure
+    /// of earlier segments.
     fn roll(&mut self, shared: &Shared, needed: usize) -> io::Result<()> {
         let spare = shared.shelf.take_next(shared).ok_or_else(|| io::Error::other("the raft log is closing"))?;
         let mut epoch = [0; 8];
@@ -210,7 +211,7 @@ impl Writer {
         if (capacity as usize).saturating_sub(self.buffer.len()) >= needed {
             return Ok(());
         }
-        // The first segment of a log is small: a large record may pass it by.
+        // The first segment of a log is small, so a large record may have to skip it.
         self.flush(shared)?;
         if capacity >= shared.options.segment_bytes {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a record does not fit into a log segment"));
@@ -219,7 +220,7 @@ impl Writer {
     }
 }
 
-/// One thing to write.
+/// One step of a write batch.
 enum Step {
     Write(Record),
     Committed,

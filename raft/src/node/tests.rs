@@ -19,15 +19,15 @@ use crate::options::{Fresh, Timing};
 use crate::transfer::examine_and_install;
 use crate::types::{Batch, Entry, LogId, Membership, Vote, log_id};
 
-/// Counts what it is told.
+/// An observer that counts its calls.
 #[derive(Default)]
 struct Told {
     applied: Mutex<u64>,
     failures: Mutex<Vec<String>>,
-    /// How often the log wanted to let entries go, and whether it may.
+    /// The number of `before_purge` calls, and whether they fail.
     asked: AtomicU64,
     keeps: AtomicBool,
-    /// How often it was asked for room, and whether it has none.
+    /// The number of `has_room` calls, and whether they return `false`.
     asked_for_room: AtomicU64,
     is_full: AtomicBool,
 }
@@ -54,7 +54,7 @@ impl Observer for Told {
     }
 }
 
-/// A command that changes nothing and fits the empty state.
+/// Builds a no-op command that is valid for the empty state.
 fn command(size: usize) -> Command {
     let (request, before, signature) = (Id([0; 16]), StateSum::default(), [0; 32]);
     Command { request, at: Timestamp(0), before, signature, changes: Vec::new(), intent: vec![0; size] }
@@ -87,7 +87,7 @@ fn start_as(fresh: Fresh, fs: &SimFs, dir: &Path, told: &Arc<Told>, log_bytes_ma
 }
 
 #[tokio::test]
-async fn a_node_starts_though_its_observer_lets_nothing_go_yet() {
+async fn starts_while_observer_blocks_purging() {
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start_with(&fs, dir.path(), &told, 64 << 10).unwrap();
     while node.status().purged.is_none() {
@@ -101,7 +101,7 @@ async fn a_node_starts_though_its_observer_lets_nothing_go_yet() {
     for _ in 0..30 {
         assert_eq!(node.submit(command(5000)).await, Ok(Outcome::Done));
     }
-    assert_eq!(node.status().purged, purged, "what it may not let go stays");
+    assert_eq!(node.status().purged, purged, "nothing is purged while the observer blocks it");
     told.keeps.store(false, Ordering::SeqCst);
     while node.status().purged == purged {
         assert_eq!(node.submit(command(5000)).await, Ok(Outcome::Done));
@@ -110,7 +110,7 @@ async fn a_node_starts_though_its_observer_lets_nothing_go_yet() {
 }
 
 #[tokio::test]
-async fn a_first_start_that_was_cut_off_is_repeated() {
+async fn interrupted_bootstrap_is_retried() {
     let (fs, dir) = (SimFs::new(), TempDir::new().unwrap());
     fs.limit(Some(12 << 10));
     let first = thread::spawn({
@@ -137,7 +137,7 @@ async fn a_first_start_that_was_cut_off_is_repeated() {
     while !voted() {
         assert!(
             began.elapsed() < Duration::from_secs(10),
-            "its first entry waits for space, its vote for itself does not"
+            "the vote should be durable while the first entry waits for space"
         );
         tokio::task::yield_now().await;
     }
@@ -149,7 +149,7 @@ async fn a_first_start_that_was_cut_off_is_repeated() {
 }
 
 #[tokio::test]
-async fn after_a_failed_flush_nothing_is_acknowledged_and_the_node_says_so() {
+async fn failed_flush_is_reported_and_not_acknowledged() {
     for steps in [0, 1, 2, 3, 5, 8] {
         let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
         let node = start(&fs, dir.path(), &told).unwrap();
@@ -171,7 +171,7 @@ async fn after_a_failed_flush_nothing_is_acknowledged_and_the_node_says_so() {
         drop(node.shutdown().await);
         drop(node);
         assert_eq!(*told.applied.lock().unwrap(), acknowledged);
-        // The state ran ahead of the log nowhere: what is left of the log holds all that was acknowledged.
+        // The state never ran ahead of the log: the surviving log holds every acknowledged command.
         let told = Arc::new(Told::default());
         let node = start(&fs.after_crash(Loss::All, 0), dir.path(), &told).unwrap();
         let read = node.read_commands(0..=u64::MAX - 1).unwrap();
@@ -180,7 +180,7 @@ async fn after_a_failed_flush_nothing_is_acknowledged_and_the_node_says_so() {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_before_it_accepts_and_heals() {
+async fn full_disk_rejects_writes_and_recovers() {
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start(&fs, dir.path(), &told).unwrap();
     fs.limit(Some(220 << 10));
@@ -197,7 +197,7 @@ async fn a_full_disk_refuses_before_it_accepts_and_heals() {
     fs.limit(None);
     let began = Instant::now();
     while matches!(node.submit(command(5000)).await, Err(SubmitError::DiskFull { .. })) {
-        assert!(began.elapsed() < Duration::from_secs(10), "space came back unnoticed");
+        assert!(began.elapsed() < Duration::from_secs(10), "the freed space was not detected");
         tokio::task::yield_now().await;
     }
     assert_eq!(node.submit(command(1)).await, Ok(Outcome::Done));
@@ -207,30 +207,30 @@ async fn a_full_disk_refuses_before_it_accepts_and_heals() {
 }
 
 #[tokio::test]
-async fn what_is_kept_for_the_receiver_of_a_snapshot_goes_when_the_disk_is_full() {
+async fn full_disk_purges_log_retained_for_snapshot_receiver() {
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start_with(&fs, dir.path(), &told, 64 << 10).unwrap();
     node.host.board.transit().keep(2, 0);
     fs.limit(Some(220 << 10));
     loop {
-        // One look: between two of them the disk may run full, and room be made.
+        // Read the status once: between two reads, the disk could fill up and be purged.
         let status = node.status();
         if status.disk_full {
             break;
         }
-        assert_eq!(status.purged, None, "it is kept as long as there is space");
+        assert_eq!(status.purged, None, "the log is retained while there is space");
         drop(node.submit(command(5000)).await);
     }
     let began = Instant::now();
     while node.status().purged.is_none() || node.submit(command(1)).await.is_err() {
-        assert!(began.elapsed() < Duration::from_secs(10), "nothing made room: {:?}", node.status());
+        assert!(began.elapsed() < Duration::from_secs(10), "no space was freed: {:?}", node.status());
         tokio::task::yield_now().await;
     }
     assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn whoever_waits_is_told_when_the_node_goes_away() {
+async fn dropping_node_completes_all_waiters() {
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start(&fs, dir.path(), &told).unwrap();
     let waiting: Vec<_> = (0..2000).map(|_| node.enqueue(command(100)).unwrap()).collect();
@@ -247,7 +247,7 @@ async fn whoever_waits_is_told_when_the_node_goes_away() {
 }
 
 #[tokio::test]
-async fn nothing_is_purged_before_the_observer_made_its_own_durable() {
+async fn purge_waits_for_observer() {
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     told.keeps.store(true, Ordering::SeqCst);
     let node = start_with(&fs, dir.path(), &told, 1).unwrap();
@@ -258,14 +258,14 @@ async fn nothing_is_purged_before_the_observer_made_its_own_durable() {
     told.keeps.store(false, Ordering::SeqCst);
     let began = Instant::now();
     while node.status().purged.is_none() {
-        assert!(began.elapsed() < Duration::from_secs(10), "it was not asked again");
+        assert!(began.elapsed() < Duration::from_secs(10), "the purge was not retried");
         assert_eq!(node.submit(command(100)).await, Ok(Outcome::Done));
     }
     assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn nothing_is_applied_that_the_observer_has_no_room_for() {
+async fn apply_waits_for_observer_capacity() {
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start(&fs, dir.path(), &told).unwrap();
     assert_eq!(node.submit(command(100)).await, Ok(Outcome::Done));
@@ -277,9 +277,9 @@ async fn nothing_is_applied_that_the_observer_has_no_room_for() {
     }
     assert_eq!(*told.applied.lock().unwrap(), 1);
     assert!(!waiting.is_finished());
-    assert!(!node.status().disk_full, "another disk may be");
+    assert!(!node.status().disk_full, "the observer may use a different disk");
     told.is_full.store(false, Ordering::SeqCst);
-    assert_eq!((&mut waiting).await.unwrap(), Ok(Outcome::Done), "asked again, and gone on");
+    assert_eq!((&mut waiting).await.unwrap(), Ok(Outcome::Done), "applying resumes on retry");
 
     told.is_full.store(true, Ordering::SeqCst);
     let waiting = tokio::spawn(node.enqueue(command(100)).unwrap());
@@ -288,17 +288,17 @@ async fn nothing_is_applied_that_the_observer_has_no_room_for() {
         tokio::task::yield_now().await;
     }
     node.shutdown().await.unwrap();
-    assert!(waiting.await.unwrap().is_err(), "a stop does not wait for room");
+    assert!(waiting.await.unwrap().is_err(), "shutdown does not wait for the observer");
     told.is_full.store(false, Ordering::SeqCst);
     drop(node);
     let node = start(&fs, dir.path(), &told).unwrap();
     assert_eq!(node.submit(command(100)).await, Ok(Outcome::Done));
-    assert_eq!(*told.applied.lock().unwrap(), 4, "what waited is applied by the next start");
+    assert_eq!(*told.applied.lock().unwrap(), 4, "the pending entry is applied at the next start");
     assert_eq!(*told.failures.lock().unwrap(), Vec::<String>::new());
 }
 
 #[tokio::test]
-async fn what_was_erased_leaves_the_files_of_the_state_by_itself() {
+async fn erased_value_is_removed_from_database_files() {
     const VALUE: &[u8] = b"a value that is destroyed";
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start(&fs, dir.path(), &told).unwrap();
@@ -311,15 +311,15 @@ async fn what_was_erased_leaves_the_files_of_the_state_by_itself() {
         assert_eq!(done, Ok(Outcome::Done));
         let began = Instant::now();
         while is_there() != stays {
-            assert!(began.elapsed() < Duration::from_secs(20), "it does not come to that: {stays}");
+            assert!(began.elapsed() < Duration::from_secs(20), "timed out waiting for the value's presence to be {stays}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 }
 
-/// Node 3 follows node 9, has no space for the last entries, and is offered a snapshot up to them.
+/// Node 3 follows node 9, has no space for the last entries, and is offered a snapshot that covers them.
 #[tokio::test]
-async fn a_snapshot_that_nobody_needs_is_acknowledged_when_its_entries_are_durable() {
+async fn unneeded_snapshot_is_acknowledged_once_entries_are_durable() {
     const LAST: u64 = 60;
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start_as(Fresh::Join, &fs, dir.path(), &told, u64::MAX).unwrap();
@@ -334,7 +334,7 @@ async fn a_snapshot_that_nobody_needs_is_acknowledged_when_its_entries_are_durab
         async move { raft.append_entries(request).await.unwrap() }
     };
     append(None, vec![first]).await;
-    // No byte more than there is now.
+    // Limit the disk to its current usage.
     fs.limit(Some(1 << 30));
     fs.limit(Some((1 << 30) - fs.available(Path::new("log")).unwrap()));
     let appended = tokio::spawn(append(Some(log_id(1, 9, 0)), rest.collect()));
@@ -356,7 +356,7 @@ async fn a_snapshot_that_nobody_needs_is_acknowledged_when_its_entries_are_durab
     let installing = examine_and_install(&node.raft, &node.log, &file, offer, keyward_storage::Options::default());
     let mut installing = std::pin::pin!(installing);
     let early = tokio::time::timeout(Duration::from_millis(300), &mut installing).await;
-    assert!(early.is_err(), "the leader would count on entries that a power failure takes: {early:?}");
+    assert!(early.is_err(), "the leader would rely on entries that a power cut can lose: {early:?}");
     fs.limit(None);
     assert_eq!(installing.await.unwrap(), Installed::Yes(vote));
     assert!(node.log.is_durable(LAST));
@@ -365,11 +365,11 @@ async fn a_snapshot_that_nobody_needs_is_acknowledged_when_its_entries_are_durab
 }
 
 #[tokio::test]
-async fn a_state_that_is_not_the_one_that_was_decided_stops_the_node() {
+async fn state_sum_mismatch_stops_the_node() {
     let (fs, dir, told) = (SimFs::new(), TempDir::new().unwrap(), Arc::new(Told::default()));
     let node = start(&fs, dir.path(), &told).unwrap();
     let (arrivals, dealer) = Arrivals::new();
-    drop(dealer); // outcomes come by themselves
+    drop(dealer); // outcomes are then delivered directly
     assert_eq!(node.enqueue_for(&arrivals, command(10), StateSum::default()).unwrap().await, Ok(Outcome::Done));
     let other = StateSum::default().plus([1; 32]);
     assert_eq!(node.enqueue_for(&arrivals, command(10), other).unwrap().await, Err(SubmitError::Unknown));
@@ -378,7 +378,7 @@ async fn a_state_that_is_not_the_one_that_was_decided_stops_the_node() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), said).await.expect("it says so");
+    tokio::time::timeout(Duration::from_secs(20), said).await.expect("the failure is reported");
     let failures = told.failures.lock().unwrap();
-    assert!(failures.iter().any(|failure| failure.contains("not the one that was decided")), "{failures:?}");
+    assert!(failures.iter().any(|failure| failure.contains("does not match the expected checksum")), "{failures:?}");
 }

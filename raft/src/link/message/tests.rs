@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::types::{Batch, Entry, Membership, log_id};
 
-/// What was written reads back, and no part of it does.
+/// Checks that `encoded` decodes to `value`, and that truncated or extended input is rejected.
 fn check<T: PartialEq + Debug>(value: T, encoded: &[u8], decode: impl Fn(&[u8]) -> Option<T>) {
     assert_eq!(decode(encoded), Some(value));
     for cut in 0..encoded.len() {
@@ -28,7 +28,7 @@ fn entries() -> Vec<Entry> {
 }
 
 #[test]
-fn an_append_reads_back_and_shares_its_bytes() {
+fn append_request_round_trips() {
     for entries in [Vec::new(), entries()] {
         let request = AppendEntriesRequest {
             vote: Vote::new_committed(3, 4),
@@ -48,7 +48,7 @@ fn an_append_reads_back_and_shares_its_bytes() {
 }
 
 #[test]
-fn entries_that_do_not_follow_are_no_append() {
+fn rejects_non_consecutive_entries() {
     let with = |prev_log_id, entries| {
         let request =
             AppendEntriesRequest { vote: Vote::new_committed(3, 4), prev_log_id, entries, leader_commit: None };
@@ -63,7 +63,7 @@ fn entries_that_do_not_follow_are_no_append() {
 }
 
 #[test]
-fn everything_else_reads_back() {
+fn other_messages_round_trip() {
     let (vote, last) = (Vote::new_committed(7, 8), Some(log_id(1, 2, 3)));
     for (response, appended) in [
         (AppendEntriesResponse::Success, Appended::All),
@@ -122,7 +122,7 @@ fn everything_else_reads_back() {
 
 proptest! {
     #[test]
-    fn rubbish_never_panics(bytes: Vec<u8>) {
+    fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
         let bytes = Bytes::from(bytes);
         drop((decode_append(&bytes), decode_appended(&bytes), decode_vote(&bytes), decode_voted(&bytes)));
         drop((decode_transfer(&bytes), decode_transferred(&bytes), decode_sums(&bytes), decode_chunk(&bytes)));
