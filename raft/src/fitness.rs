@@ -114,7 +114,10 @@ pub(crate) async fn watch(raft: Raft<Types, Machine>, log: Log, roster: Arc<Rost
                     "the disk of this node is slower than those of the others: transferring leadership"
                 );
             } else {
-                tracing::info!(flush_ms, "the slow disk penalty has expired: this node is eligible for leadership again");
+                tracing::info!(
+                    flush_ms,
+                    "the slow disk penalty has expired: this node is eligible for leadership again"
+                );
             }
         }
         leaderless = if roster.leader().is_some() { Duration::ZERO } else { leaderless + LOOK };
@@ -174,6 +177,10 @@ mod tests {
         assert_eq!(last, TERMS.1);
         assert_eq!(after(&mut disk, &[Look::Fast], hour), None);
         after(&mut disk, &[Look::Late], hour).unwrap();
-        assert_eq!(after(&mut disk, &[Look::Idle], hour), Some(TERMS.0), "the penalty resets after a long healthy period");
+        assert_eq!(
+            after(&mut disk, &[Look::Idle], hour),
+            Some(TERMS.0),
+            "the penalty resets after a long healthy period"
+        );
     }
 }

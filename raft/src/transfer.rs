@@ -121,11 +121,7 @@ impl Outgoing {
         if let Some(file) = last.upgrade().filter(is_enough) {
             return Ok(file);
         }
-        keep_reserve(
-            &self.log,
-            store.file_bytes().map_err(io::Error::other)?,
-            "create a snapshot for a member",
-        )?;
+        keep_reserve(&self.log, store.file_bytes().map_err(io::Error::other)?, "create a snapshot for a member")?;
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let path = store.directory().join(format!("{}{number}{}", OUTGOING.0, OUTGOING.1));
         let store = store.clone();
@@ -210,7 +206,9 @@ impl SnapshotFile {
         wire.ask(Kind::Finish, 0, &[]);
         match Installed::decode(&answer(&mut wire, Kind::Finish).await?).ok_or_else(broken)? {
             Installed::Yes(vote) => Ok(vote),
-            Installed::Broken => Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot was corrupted in transfer")),
+            Installed::Broken => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot was corrupted in transfer"))
+            }
         }
     }
 }

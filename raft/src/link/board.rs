@@ -193,7 +193,7 @@ impl Board {
         links.any(|(_, task)| !task.is_finished())
     }
 
-    /// Updates the membership and closes the links of former members. A membership that is not `committed` may be
+    /// Updates the membership and closes the links of former members. An uncommitted membership may be
     /// rolled back.
     pub(crate) fn keep(&self, book: BTreeMap<u64, String>, membership_index: u64, settled: bool) {
         let mut state = self.state();

@@ -154,7 +154,9 @@ pub(crate) async fn connect(dialer: &dyn Dialer, address: &str, hello: Hello) ->
         let refused = |why: &str| Err(io::Error::new(io::ErrorKind::ConnectionRefused, why.to_owned()));
         match welcome {
             Some(Welcome::Yes(version)) if (VERSION_MIN..=VERSION).contains(&version) => Ok(wire),
-            Some(Welcome::Yes(_) | Welcome::OtherVersion) => refused("the peer runs an incompatible version of keyward"),
+            Some(Welcome::Yes(_) | Welcome::OtherVersion) => {
+                refused("the peer runs an incompatible version of keyward")
+            }
             Some(Welcome::OtherNode) => refused("a different node is listening at this address"),
             Some(Welcome::NotMember) => refused("the peer does not recognise this node as a member"),
             Some(Welcome::Removed) => Err(io::Error::new(io::ErrorKind::PermissionDenied, Removed)),

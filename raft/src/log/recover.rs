@@ -291,7 +291,8 @@ impl SegmentFile {
     fn never_flushed(&mut self, fs: &dyn Fs, dir: &Path, sizes: &[u32]) -> Result<Option<Spare>, OpenError> {
         if let Some(rest) = self.rest(0)? {
             if let Some(proof) = later_proof(&rest, 0, None) {
-                let what = format!("its header is corrupt and is followed by an intact, later record at offset {proof}");
+                let what =
+                    format!("its header is corrupt and is followed by an intact, later record at offset {proof}");
                 return Err(self.damaged(0, what));
             }
             let end = u32::try_from(rest.len()).unwrap_or(u32::MAX);

@@ -311,7 +311,10 @@ async fn erased_value_is_removed_from_database_files() {
         assert_eq!(done, Ok(Outcome::Done));
         let began = Instant::now();
         while is_there() != stays {
-            assert!(began.elapsed() < Duration::from_secs(20), "timed out waiting for the value's presence to be {stays}");
+            assert!(
+                began.elapsed() < Duration::from_secs(20),
+                "timed out waiting for the value's presence to be {stays}"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
