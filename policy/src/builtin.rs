@@ -1,6 +1,6 @@
-//! The policies that exist without anyone writing them. The third, `root`, has no text: see [`Acl::root`](crate::Acl::root).
+//! The built-in policies. The third, `root`, has no text: see [`Acl::root`](crate::Acl::root).
 
-/// The first text of the policy `default`, which tokens get unless they ask not to; an operator may change it.
+/// The initial text of the `default` policy, which tokens get unless they opt out. An operator may change it.
 pub const DEFAULT_POLICY: &str = r#"# What every token may do with itself and its own cubbyhole.
 
 # Look at itself, live longer, end itself.
@@ -36,7 +36,7 @@ path "sys/tools/hash/*" { capabilities = ["update"] }
 path "identity/oidc/provider/+/authorize" { capabilities = ["read", "update"] }
 "#;
 
-/// The policy of a wrapping token: it reads what it wraps, once. Nobody can change or assign it.
+/// The policy of a wrapping token, which reads the wrapped response once. It cannot be changed or assigned.
 pub const RESPONSE_WRAPPING_POLICY: &str = r#"path "cubbyhole/response" { capabilities = ["create", "read"] }
 path "sys/wrapping/unwrap" { capabilities = ["update"] }
 "#;
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_parse() {
+    fn builtin_policies_parse() {
         assert_eq!(crate::parse(DEFAULT_POLICY).unwrap().rules.len(), 16);
         assert_eq!(crate::parse(RESPONSE_WRAPPING_POLICY).unwrap().rules.len(), 2);
     }

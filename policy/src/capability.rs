@@ -1,6 +1,7 @@
-//! What a rule grants, and what a request asks for.
+//! Capabilities granted by rules, and the operations that require them.
 
-/// What a request wants to do. The server finds it from the verb and, for a write, from whether the object exists.
+/// The operation of a request. The server derives it from the HTTP method and, for a write, from whether the object
+/// exists.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Operation {
     /// GET, and HEAD.
@@ -22,12 +23,12 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the request lists: such a request also matches rules written without its trailing slash.
+    /// Whether this is a list or scan, which also matches rules written without the trailing slash.
     pub const fn is_listing(self) -> bool {
         matches!(self, Self::List | Self::Scan)
     }
 
-    /// The capability that it needs; `None` for help, which any will do for.
+    /// Returns the required capability, or `None` for help, which any capability allows.
     pub fn capability(self) -> Option<&'static str> {
         WORDS.iter().find(|(_, bit)| self != Self::Help && bit.allows(self)).map(|(word, _)| *word)
     }
@@ -37,7 +38,7 @@ impl Operation {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Capabilities(u16);
 
-/// Every capability word with its bit, in alphabetical order, which is the order they are reported in.
+/// Every capability name with its bit, in alphabetical order, which is the order they are reported in.
 const WORDS: [(&str, Capabilities); 9] = [
     ("create", Capabilities::CREATE),
     ("delete", Capabilities::DELETE),
@@ -51,33 +52,33 @@ const WORDS: [(&str, Capabilities); 9] = [
 ];
 
 impl Capabilities {
-    /// No capability at all, which denies like [`Capabilities::DENY`] but gives way when merged.
+    /// No capabilities. Denies like [`Capabilities::DENY`], but does not override others when merged.
     pub const NONE: Self = Self(0);
-    /// Refuses everything, also what another policy grants on the same path.
+    /// Denies everything, including what another policy grants on the same path.
     pub const DENY: Self = Self(1);
-    /// Write something new.
+    /// Create an object.
     pub const CREATE: Self = Self(1 << 1);
     /// Read.
     pub const READ: Self = Self(1 << 2);
-    /// Write over something.
+    /// Update an object.
     pub const UPDATE: Self = Self(1 << 3);
     /// Delete.
     pub const DELETE: Self = Self(1 << 4);
     /// List one level.
     pub const LIST: Self = Self(1 << 5);
-    /// Reach root-protected paths.
+    /// Access root-protected paths.
     pub const SUDO: Self = Self(1 << 6);
-    /// Change part of something.
+    /// Update part of an object.
     pub const PATCH: Self = Self(1 << 7);
     /// List all levels.
     pub const SCAN: Self = Self(1 << 8);
 
-    /// The capability called `word` (case counts), or `None`.
+    /// Returns the capability with this name (case-sensitive), or `None`.
     pub fn from_word(word: &str) -> Option<Self> {
         WORDS.iter().find(|(name, _)| *name == word).map(|(_, bit)| *bit)
     }
 
-    /// Both sets together. Does not apply the rule that deny wins.
+    /// Returns the union of both sets. Does not apply the rule that deny wins.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -94,12 +95,12 @@ impl Capabilities {
         self.0 & other.0 == other.0
     }
 
-    /// Whether the set grants anything: something is in it, and not deny.
+    /// Whether the set is non-empty and does not contain deny.
     pub const fn grants_any(self) -> bool {
         self.0 != 0 && !self.contains(Self::DENY)
     }
 
-    /// Whether the set lets `operation` through, sudo aside. Help asks for any grant on the path.
+    /// Whether the set allows `operation`, ignoring sudo. Help requires any capability on the path.
     pub const fn allows(self, operation: Operation) -> bool {
         let wanted = match operation {
             Operation::Read => Self::READ,
@@ -114,7 +115,7 @@ impl Capabilities {
         self.contains(wanted) && !self.contains(Self::DENY)
     }
 
-    /// The words of the set in alphabetical order; `["deny"]` alone when it grants nothing.
+    /// Returns the capability names in alphabetical order, or only `["deny"]` if the set grants nothing.
     pub fn words(self) -> Vec<&'static str> {
         if !self.grants_any() {
             return vec!["deny"];
@@ -122,7 +123,8 @@ impl Capabilities {
         WORDS.iter().filter(|(_, bit)| self.contains(*bit)).map(|(name, _)| *name).collect()
     }
 
-    /// The same with those at the end that came to Vault's API last: as `sys/internal/ui/resultant-acl` shows them.
+    /// Like [`Self::names`], but with the newest capabilities (`patch`, `scan`) last, as in
+    /// `sys/internal/ui/resultant-acl`.
     pub fn words_latest_last(self) -> Vec<&'static str> {
         let (latest, mut words): (Vec<_>, Vec<_>) =
             self.words().into_iter().partition(|word| matches!(*word, "patch" | "scan"));
@@ -136,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_operation_has_its_own_word() {
+    fn each_operation_has_its_own_capability() {
         for (operation, word) in [
             (Operation::Read, "read"),
             (Operation::List, "list"),
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_sorted_and_nothing_is_deny() {
+    fn names_are_sorted_and_empty_set_is_deny() {
         let set = Capabilities::UPDATE.and(Capabilities::CREATE).and(Capabilities::SUDO).and(Capabilities::PATCH);
         assert_eq!(set.words(), ["create", "patch", "sudo", "update"]);
         assert_eq!(set.words_latest_last(), ["create", "sudo", "update", "patch"]);

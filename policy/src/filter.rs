@@ -1,4 +1,5 @@
-//! The template by which a rule hides keys of a listing that the caller may not read (`list_scan_response_keys_filter_path`).
+//! The template with which a rule hides listed keys that the caller may not read
+//! (`list_scan_response_keys_filter_path`).
 
 /// A compiled template: text with `{{ .path }}` (the listed path with its trailing slash) and `{{ .key }}` (the key) in it,
 /// each optionally piped through `replace "from" "to"`, `lowercase` or `uppercase`.
@@ -28,7 +29,7 @@ enum Step {
 }
 
 impl KeysFilter {
-    /// Compiles `source`. The error says what is not understood.
+    /// Compiles `source`. The error describes the unsupported syntax.
     pub fn compile(source: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         let mut rest = source;
@@ -113,7 +114,8 @@ fn action_part(action: &str) -> Result<Part, String> {
     Ok(Part::Value(source, steps))
 }
 
-/// Takes the first word off `text`: a quoted string (with `\"` and `\\`), a raw string in back quotes, or a bare word.
+/// Splits off the first word of `text`: a quoted string (with `\"` and `\\`), a raw string in back quotes, or a bare
+/// word.
 fn word(text: &str) -> Result<(String, &str), String> {
     if let Some(rest) = text.strip_prefix('`') {
         let (raw, rest) = rest.split_once('`').ok_or("unterminated raw quoted string")?;
@@ -144,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets() {
+    fn renders_target_paths() {
         for (source, expected) in [
             ("{{ .path }}{{ .key }}", "kv/metadata/Box/a"),
             ("{{.path|replace \"kv/metadata/\" \"kv/data/\"}}{{.key}}", "kv/data/Box/a"),
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn rejects_unsupported_templates() {
         for bad in
             ["{{ .path", "{{}}", "{{ .name }}", "{{ .key | sha256 }}", "{{ .key | }}", "{{ .key \"x }}", "{{ uuid }}"]
         {

@@ -1,123 +1,124 @@
-//! A grant: a decision that its caller carries. What it allows, for how long and how often, and what becomes of it.
+//! Grants: authorization decisions that a caller holds and presents later, limited by TTL and use count.
 //!
-//! Pure functions. The leader asks them inside the command that changes the grant, so that one order of changes holds for the
-//! whole cluster: uses never decrease, the end never moves back, and what has ended stays ended.
+//! These are pure functions. The leader calls them inside the command that changes the grant, so the whole cluster sees
+//! one order of changes: the use count never decreases, the expiry is never extended, and a revoked or expired grant
+//! stays so.
 
 use keyward_model::event::Ulid;
 use keyward_model::{Id, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Uses from another sender after which a grant is revoked.
+/// Number of uses by the wrong sender after which a grant is revoked.
 const DRIFTS_MAX: u8 = 3;
 
-/// A grant, as its row keeps it. The handle by which it is presented is not in it.
+/// A grant as stored in its row. The handle that the caller presents is not included.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Grant {
     /// `gr_…` without the prefix.
     pub id: Ulid,
-    /// Whose it is.
+    /// The owner of the grant.
     pub holder: Holder,
-    /// Row key of the token that made it. Another one of the holder's may have fewer rights.
+    /// Row key of the token that created the grant. Another token of the same holder may have fewer permissions.
     #[serde(default)]
     pub made_with: [u8; 32],
-    /// What may be done.
+    /// The allowed action.
     pub action: String,
-    /// The canonical URI of what it may be done with, key and version included.
+    /// The canonical URI of the resource, including key and version.
     pub uri: String,
-    /// What for.
+    /// The declared purpose.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
-    /// Where it is good.
+    /// The audience for which the grant is valid.
     pub audience: String,
-    /// Thumbprint of the key that its sender must prove to hold.
+    /// Thumbprint of the key of which the sender must prove possession.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jkt: Option<String>,
     /// Thumbprint of the client certificate that its sender must present (RFC 8705). Never set together with `jkt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub x5t: Option<String>,
-    /// When it was made.
+    /// The issue time.
     pub issued: Timestamp,
-    /// When it ends.
+    /// The expiry time.
     pub expires: Timestamp,
-    /// Uses that it allows; `None` for any number.
+    /// The maximum number of uses; `None` for unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_uses: Option<u32>,
-    /// Uses so far. Of a grant without a number of uses they are not counted.
+    /// Uses so far. Not counted if uses are unlimited.
     #[serde(default)]
     pub uses: u32,
-    /// When it is decided anew.
+    /// The revalidation mode.
     pub revalidate: Revalidate,
-    /// Whether another one can be had for it.
+    /// Whether the grant can be exchanged for a new one.
     #[serde(default)]
     pub renewable: bool,
-    /// The decision that it carries (`ev_…`).
+    /// The ID of the decision that issued it (`ev_…`).
     pub decision: String,
-    /// The version of the rules that decided.
+    /// The version of the rules used for that decision.
     pub policy_version: u64,
-    /// How often somebody without its key presented it.
+    /// The number of times it was presented without the bound key.
     #[serde(default)]
     pub drifts: u8,
-    /// The request that made it with others.
+    /// The batch request that created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<String>,
-    /// The run of a workflow that it is for.
+    /// The workflow run that it belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workflow_run: Option<String>,
     /// The step of that workflow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workflow_node: Option<String>,
-    /// Somebody took it back, or a decision did.
+    /// Whether it was revoked, explicitly or by a later decision.
     #[serde(default)]
     pub revoked: bool,
 }
 
-/// Whose a grant is. It ends with them.
+/// The owner of a grant. The grant ends when its owner does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Holder {
     /// Every token of this entity.
     Entity(Id),
-    /// The token with this row key, which stands for no entity.
+    /// The token with this row key, which has no entity.
     Token([u8; 32]),
 }
 
-/// When a grant is decided anew.
+/// The revalidation mode of a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Revalidate {
-    /// When something changed that it was decided by.
+    /// When an input of the decision changes.
     #[default]
     OnChange,
-    /// Also when so many seconds have passed.
+    /// On change, and also after this many seconds.
     Interval(u32),
-    /// At each use.
+    /// On every use.
     EachUse,
 }
 
-/// Where a grant stands.
+/// The status of a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// It can be used.
+    /// The grant can be used.
     Active,
-    /// All uses are taken.
+    /// No uses are left.
     Exhausted,
-    /// It was taken back.
+    /// The grant was revoked.
     Revoked,
-    /// Its time is up.
+    /// The grant has expired.
     Expired,
 }
 
-/// Bounds that a new decision puts on a grant.
+/// Limits that a new decision puts on a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
-    /// Seconds from its beginning.
+    /// The TTL in seconds, counted from the issue time.
     pub ttl_s: u32,
-    /// Uses, those so far included.
+    /// The maximum number of uses, including past ones.
     pub max_uses: Option<u32>,
-    /// When it is decided anew.
+    /// The revalidation mode.
     pub revalidate: Revalidate,
 }
 
 impl Holder {
-    /// By what the rows of one holder are found.
+    /// Returns the group key used to look up all rows of this holder.
     pub fn group(&self) -> &[u8] {
         match self {
             Self::Entity(id) => &id.0,
@@ -127,7 +128,7 @@ impl Holder {
 }
 
 impl Revalidate {
-    /// The stricter of two.
+    /// Returns the stricter of two modes.
     #[must_use]
     pub fn stricter(self, other: Self) -> Self {
         match (self, other) {
@@ -138,7 +139,7 @@ impl Revalidate {
         }
     }
 
-    /// As the API shows it.
+    /// Returns the mode as shown in the API.
     pub fn text(self) -> String {
         match self {
             Self::OnChange => "on_change".to_owned(),
@@ -149,7 +150,7 @@ impl Revalidate {
 }
 
 impl Standing {
-    /// As the API shows it.
+    /// Returns the status as shown in the API.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -161,12 +162,12 @@ impl Standing {
 }
 
 impl Grant {
-    /// Its public name: `gr_…`.
+    /// Returns the public name: `gr_…`.
     pub fn name(&self) -> String {
         format!("gr_{}", String::from_utf8_lossy(&self.id.text()))
     }
 
-    /// Where it stands.
+    /// Returns the status at `now`.
     pub fn standing(&self, now: Timestamp) -> Standing {
         match () {
             () if self.revoked => Standing::Revoked,
@@ -176,20 +177,20 @@ impl Grant {
         }
     }
 
-    /// Uses that are left; `None` for any number.
+    /// Returns the remaining uses; `None` for unlimited.
     pub fn uses_left(&self) -> Option<u32> {
         self.max_uses.map(|max| max.saturating_sub(self.uses))
     }
 
-    /// Seconds that it holds in all.
+    /// Returns the total lifetime in seconds.
     pub fn ttl_s(&self) -> u64 {
         u64::try_from((self.expires.0 - self.issued.0) / 1_000_000_000).unwrap_or(0)
     }
 
-    /// Takes a use.
+    /// Consumes one use.
     ///
     /// # Errors
-    /// Where it stands, if it cannot be used.
+    /// The grant's status, if it is not active.
     pub fn take(&mut self, now: Timestamp) -> Result<(), Standing> {
         match self.standing(now) {
             Standing::Active => {
@@ -200,14 +201,14 @@ impl Grant {
         }
     }
 
-    /// Takes it back, and says whether that changed anything.
+    /// Revokes the grant, and returns whether that changed anything.
     pub fn revoke(&mut self, now: Timestamp) -> bool {
         let ends = matches!(self.standing(now), Standing::Active | Standing::Exhausted);
         self.revoked |= ends;
         ends
     }
 
-    /// Notes that somebody presented it without its key. The third time revokes it.
+    /// Records that the grant was presented without the bound key. The third time revokes it.
     pub fn drift(&mut self, now: Timestamp) {
         self.drifts = self.drifts.saturating_add(1);
         if self.drifts >= DRIFTS_MAX {
@@ -215,14 +216,14 @@ impl Grant {
         }
     }
 
-    /// Whether these bounds are stricter than what it has.
+    /// Whether `bounds` are stricter than the grant's current limits.
     pub fn exceeds(&self, bounds: &Bounds) -> bool {
         let mut narrowed = self.clone();
         narrowed.narrow(bounds);
         narrowed != *self
     }
 
-    /// Puts it within bounds. Nothing ever widens it.
+    /// Tightens the grant's limits to `bounds`. Never widens them.
     pub fn narrow(&mut self, bounds: &Bounds) {
         self.expires = self.expires.min(self.issued.plus_seconds(i64::from(bounds.ttl_s)));
         self.max_uses = match (self.max_uses, bounds.max_uses) {
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_is_used_as_often_as_it_says() {
+    fn enforces_max_uses() {
         let mut two = grant(Some(2));
         assert_eq!((two.take(Timestamp(1)), two.uses_left()), (Ok(()), Some(1)));
         assert_eq!((two.take(Timestamp(1)), two.uses_left()), (Ok(()), Some(0)));
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn the_third_foreign_sender_ends_it() {
+    fn third_sender_mismatch_revokes_grant() {
         let mut grant = grant(None);
         grant.drift(Timestamp(1));
         grant.drift(Timestamp(1));
@@ -309,7 +310,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_widens_a_grant_and_no_end_is_undone(
+        fn grant_is_never_widened_or_reactivated(
             max in proptest::option::of(1..5u32),
             steps in proptest::collection::vec((0..60i64, step()), 0..24),
         ) {

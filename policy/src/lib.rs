@@ -1,8 +1,9 @@
-//! May they? The access rules that a Vault token carries: policy text, and the decision made from it.
+//! Vault ACL policies: parsing of policy text, and access decisions.
 //!
-//! Pure: text, facts and the time come in as arguments, a [`Verdict`] goes out. Reading order: [`capability`] and [`rule`]
-//! (what a policy says), [`text`] (how it is written), [`parameters`], [`template`] and [`filter`] (the finer conditions),
-//! [`acl`] (several policies compiled into one table, and the decision), [`sudo`], [`builtin`] and [`names`].
+//! The crate is pure: text, request data and the time are arguments, and the result is a [`Verdict`]. Reading order:
+//! [`capability`] and [`rule`] (the policy model), [`text`] (the syntax), [`parameters`], [`template`] and [`filter`]
+//! (further constraints), [`acl`] (several policies compiled into one table, and the decision), [`sudo`], [`builtin`]
+//! and [`names`].
 
 pub mod capability;
 

@@ -1,7 +1,7 @@
-//! The set of policy names that a token carries, in its one form.
+//! Normalization of a token's policy names.
 
-/// `names` in lower case, without blanks around them, empty ones and doubles, sorted. With `root` among them the set is
-/// `["root"]` and nothing else; otherwise `default` joins it if `add_default`.
+/// Returns `names` trimmed, in lower case and sorted, without empty names and duplicates. If `root` is among them, the
+/// result is only `["root"]`; otherwise `default` is added if `add_default` is set.
 pub fn sanitize_policies<S: AsRef<str>>(names: &[S], add_default: bool) -> Vec<String> {
     let mut set: Vec<String> = names.iter().map(|name| name.as_ref().trim().to_lowercase()).collect();
     if set.iter().any(|name| name == "root") {
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_form() {
+    fn normalizes_names() {
         assert_eq!(sanitize_policies(&[" B", "a", "", "b ", "A"], true), ["a", "b", "default"]);
         assert_eq!(sanitize_policies(&["b", "default"], true), ["b", "default"]);
         assert_eq!(sanitize_policies(&["b", " ROOT ", "response-wrapping"], true), ["root"]);

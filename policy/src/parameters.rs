@@ -1,7 +1,7 @@
-//! Conditions on the parameters of a request: the fields of its body or, for a read, of its query.
+//! Constraints on the parameters of a request: the fields of its body or, for a read, of its query.
 //!
-//! Values are compared as JSON values by their text, so that `5`, `5.0` and `"5"` are one value and a list is judged item
-//! by item. OpenBao 2.6 compares strings only, which lets a denied `"5"` through as `5` or `["5"]`.
+//! JSON values are compared by their text, so that `5`, `5.0` and `"5"` are equal, and a list is checked item by item.
+//! OpenBao 2.6 compares strings only, which lets a denied `"5"` through as `5` or `["5"]`.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use serde_json::{Map, Value};
 use crate::capability::Operation;
 use crate::rule::Limits;
 
-/// The top-level parameters of a request, looked at only when a rule has conditions on them.
+/// The top-level parameters of a request. They are read only if a rule has constraints on them.
 pub trait Parameters {
-    /// Gives each parameter to `visit` until that answers `false`.
+    /// Calls `visit` for each parameter until it returns `false`.
     fn each(&self, visit: &mut dyn FnMut(&str, &Value) -> bool);
 }
 
@@ -26,12 +26,13 @@ impl Parameters for Map<String, Value> {
     }
 }
 
-/// Parameter names (lower case) with the values listed for each; an empty list stands for any value.
+/// Parameter names (lower case) with the values listed for each. An empty list means any value.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ParameterLists(BTreeMap<String, Vec<Value>>);
 
 impl ParameterLists {
-    /// Adds one name with its values. A name already there gets both, and any value if either says so.
+    /// Adds a name with its values. If the name exists, the lists are merged; if either means any value, so does the
+    /// result.
     pub(crate) fn add(&mut self, name: &str, values: &[Value]) {
         match self.0.get_mut(name) {
             None => {
@@ -78,7 +79,7 @@ pub(crate) fn permitted(limits: &Limits, parameters: Option<&dyn Parameters>) ->
             && !denied.get(&name).is_some_and(|listed| listed.is_empty() || touches(listed, value))
             && match allowed.get(&name) {
                 None => others_allowed,
-                // WHY: `"*"` as a request key: a name like any other, its values are ignored
+                // A request parameter named `"*"` is an ordinary name, and the listed values are ignored.
                 Some(_) if name == "*" => true,
                 Some(listed) => listed.is_empty() || within(listed, value),
             };
@@ -87,14 +88,14 @@ pub(crate) fn permitted(limits: &Limits, parameters: Option<&dyn Parameters>) ->
     good
 }
 
-/// Whether a list that has the lower-case `name` refuses this value.
+/// Whether a list that contains the lower-case `name` rejects this value.
 pub(crate) fn refuses(limits: &Limits, name: &str, value: &Value) -> bool {
     limits.denied.0.get(name).is_some_and(|listed| listed.is_empty() || touches(listed, value))
         || limits.allowed.0.get(name).is_some_and(|listed| !listed.is_empty() && !within(listed, value))
 }
 
-/// The page length that a listing may have under `pagination_limit`: the limit itself when none, `0`, nothing or `max` is
-/// asked for. `None` if more is asked for, or something that is no length.
+/// Returns the page size of a list request under `pagination_limit`. It is the limit itself if `limit` is absent,
+/// empty, `0` or `max`. Returns `None` if the requested size is larger or invalid.
 pub(crate) fn page(limits: &Limits, limit: u64, parameters: Option<&dyn Parameters>) -> Option<u64> {
     let Some(asked) = get(parameters, "limit") else {
         return (!limits.required.iter().any(|name| name.given == "limit")).then_some(limit);
@@ -112,7 +113,7 @@ pub(crate) fn page(limits: &Limits, limit: u64, parameters: Option<&dyn Paramete
     }
 }
 
-/// Whether `operation` brings parameters that lists of names apply to.
+/// Whether parameter constraints apply to `operation`.
 pub(crate) const fn apply_to(operation: Operation) -> bool {
     matches!(operation, Operation::Read | Operation::Create | Operation::Update | Operation::Patch)
 }
@@ -140,8 +141,8 @@ fn within(listed: &[Value], value: &Value) -> bool {
         || value.as_array().is_some_and(|items| !items.is_empty() && items.iter().all(|item| within(listed, item)))
 }
 
-/// Whether the listed value and the given one are the same: strings with a `*` at either end as globs, other scalars by
-/// text, numbers also by value, lists and objects in every part.
+/// Whether a listed value matches a given one. Strings with a `*` at either end are globs, other scalars compare by
+/// text, numbers also by value, and lists and objects element by element.
 fn equal(listed: &Value, given: &Value) -> bool {
     match (listed, given) {
         (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| equal(a, b)),
@@ -169,10 +170,10 @@ fn scalar_text(value: &Value) -> Option<String> {
     }
 }
 
-/// `*` counts at the beginning and at the end of `pattern`; elsewhere it is itself.
+/// `*` is a wildcard at the start and end of `pattern`, and literal elsewhere.
 fn glob_matches(pattern: &str, text: &str) -> bool {
     if pattern.len() < 2 {
-        return pattern == text; // a lone star is itself, as it is for OpenBao
+        return pattern == text; // a lone `*` is literal, as in OpenBao
     }
     match (pattern.strip_prefix('*'), pattern.strip_suffix('*')) {
         (Some(rest), Some(_)) => text.contains(rest.strip_suffix('*').unwrap_or(rest)),
@@ -182,7 +183,7 @@ fn glob_matches(pattern: &str, text: &str) -> bool {
     }
 }
 
-/// A decimal number in one form: sign, digits without zeros at either end, and the power of ten of the last digit.
+/// Normalizes a decimal number: sign, digits without leading or trailing zeros, and the power of ten of the last digit.
 fn decimal(text: &str) -> Option<(bool, String, i64)> {
     let (negative, rest) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
     let (mantissa, exponent) = match rest.split_once(['e', 'E']) {
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn denied_values_cannot_be_dressed_up() {
+    fn denied_values_match_in_any_representation() {
         let rule = limits(json!({}), json!({"size": ["5", true, null, ["a"]], "secret": []}), &[]);
         for (body, expected) in [
             (json!({"size": "6"}), true),
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_have_one_form() {
+    fn normalizes_decimals() {
         for (a, b) in [("5", "5.0"), ("0", "-0.00"), ("1e3", "1000"), ("0.050", "5E-2"), ("-12", "-1.2e1")] {
             assert_eq!(decimal(a), decimal(b), "{a} {b}");
         }

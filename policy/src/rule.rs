@@ -1,4 +1,4 @@
-//! What one policy says: rules, each for one path pattern.
+//! The policy model: a list of rules, each for one path pattern.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,35 +9,36 @@ use crate::capability::Capabilities;
 use crate::filter::KeysFilter;
 use crate::parameters::ParameterLists;
 
-/// One policy, read from its text.
+/// A parsed policy.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Policy {
-    /// The `name` written in the text. It has no effect: a policy is called what it was stored as.
+    /// The `name` written in the text. It has no effect: a policy's name is the one it is stored under.
     pub name: Option<String>,
     /// The rules in the order they were written; two may name the same path.
     pub rules: Vec<Rule>,
-    /// Whether a value put into a path template may hold `*` and `+`. Not part of the text: a field beside it, off by default.
+    /// Whether a template value may contain `*` and `+`. Stored separately from the text; off by default.
     pub allow_wildcards_in_templates: bool,
-    /// Whether a value put into a path template may hold `/`. Not part of the text: a field beside it, off by default.
+    /// Whether a template value may contain `/`. Stored separately from the text; off by default.
     pub allow_slashes_in_templates: bool,
-    /// After this moment the policy counts as absent. Not part of the text, either.
+    /// The time after which the policy is ignored. Stored separately from the text.
     pub expires: Option<Timestamp>,
-    /// Whether its text could not be read. Nobody knows what it denies, so whoever holds it has no rights at all.
+    /// Whether the text could not be parsed. Its denials are unknown, so a token with this policy is denied everything.
     pub unreadable: bool,
 }
 
 impl Policy {
-    /// Whether any path holds a template, so that the policy differs from caller to caller.
+    /// Whether any path contains a template, so that the policy depends on the caller.
     pub fn is_templated(&self) -> bool {
         self.rules.iter().any(|rule| rule.path.contains("{{"))
     }
 
-    /// Whether its end has come.
+    /// Whether the policy has expired.
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|at| now > at)
     }
 
-    /// The first moment after `now` at which this policy or a rule of it expires: a compiled table is good until then.
+    /// Returns the next time from `now` at which this policy or one of its rules expires. A compiled ACL is valid until
+    /// then.
     pub fn next_expiry(&self, now: Timestamp) -> Option<Timestamp> {
         let ends = self.rules.iter().map(|rule| rule.expires).chain([self.expires]);
         ends.flatten().filter(|at| *at >= now).min()
@@ -49,11 +50,11 @@ impl Policy {
 pub struct Rule {
     /// The path pattern as written, templates and wildcards included.
     pub path: String,
-    /// What it grants.
+    /// The granted capabilities.
     pub capabilities: Capabilities,
-    /// Under which further conditions.
+    /// Further constraints.
     pub limits: Limits,
-    /// After this moment the rule counts as absent.
+    /// The time after which the rule is ignored.
     pub expires: Option<Timestamp>,
 }
 
@@ -64,24 +65,24 @@ impl Rule {
     }
 }
 
-/// The name of a parameter that must be given.
+/// The name of a required parameter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Required {
-    /// As the policy writes it.
+    /// The name as written in the policy.
     pub written: String,
-    /// In lower case: as a request has to give it.
+    /// The name in lower case, as a request must send it.
     pub given: String,
 }
 
 impl Required {
-    /// The name as it is `written`.
+    /// Creates a required parameter from its name in the policy.
     pub fn new(written: String) -> Self {
         let given = written.to_lowercase();
         Self { written, given }
     }
 }
 
-/// The conditions of a rule beyond its capabilities.
+/// The constraints of a rule beyond its capabilities.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Limits {
     /// Parameters that may be given; empty for no restriction.
@@ -90,27 +91,28 @@ pub struct Limits {
     pub denied: ParameterLists,
     /// Parameters that must be given.
     pub required: Vec<Required>,
-    /// The answer must be wrapped for at least this long.
+    /// The minimum response wrapping TTL.
     pub min_wrapping_ttl: Option<Duration>,
-    /// The answer must be wrapped for at most this long.
+    /// The maximum response wrapping TTL.
     pub max_wrapping_ttl: Option<Duration>,
-    /// The longest page of a listing, in entries.
+    /// The maximum page size of a list request, in entries.
     pub pagination_limit: Option<u64>,
-    /// Which keys of a listing the caller sees.
+    /// The filter for the keys of a list response.
     pub keys_filter: Option<KeysFilter>,
 }
 
 impl Limits {
-    /// Whether there is no condition.
+    /// Whether there are no constraints.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Adds the conditions of another rule for the same path: restrictions add up, the smaller bound holds.
+    /// Merges the constraints of another rule for the same path: lists are combined, and the smaller bound wins.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.allowed.merge(&other.allowed);
         self.denied.merge(&other.denied);
-        // WHY: a set of what comes, not of what is there. Thousands of rules for one path may add a name each.
+        // Build the set from the incoming names, not the existing ones: thousands of rules for one path may each add a
+        // name.
         let mut new: BTreeSet<&Required> = other.required.iter().collect();
         for known in &self.required {
             new.remove(known);
@@ -124,12 +126,12 @@ impl Limits {
         }
     }
 
-    /// Whether an answer wrapped for `wrap_ttl` (or not at all) is within the bounds.
+    /// Whether the wrapping TTL (`None` for an unwrapped response) is within the bounds.
     pub(crate) fn permit_wrapping(&self, wrap_ttl: Option<Duration>) -> bool {
         let (min, max) = (self.min_wrapping_ttl, self.max_wrapping_ttl);
         match wrap_ttl {
             None => min.is_none() && max.is_none(),
-            // Merged rules can leave min above max: then no length is within.
+            // Merging can leave min above max, in which case no TTL is allowed.
             Some(ttl) => min.is_none_or(|min| ttl >= min) && max.is_none_or(|max| ttl <= max),
         }
     }

@@ -1,4 +1,4 @@
-//! The paths that ask for `sudo` on top of the ordinary capability.
+//! Root-protected paths, which require `sudo` in addition to the ordinary capability.
 
 /// Below `sys/`: exact names, and prefixes that end in `*`.
 const PROTECTED_SYS: [&str; 24] = [
@@ -31,8 +31,8 @@ const PROTECTED_SYS: [&str; 24] = [
 /// Below `auth/token/`.
 const PROTECTED_TOKEN: [&str; 2] = ["accessors*", "revoke-orphan/*"];
 
-/// Whether `path` is root-protected, for whatever operation. `path` is the decoded request path without a leading slash;
-/// that of a listing ends in `/`, which is how a listing of `sys/auth` needs `sudo` and reading it does not.
+/// Whether `path` is root-protected, for any operation. `path` is the decoded request path without a leading slash. The
+/// path of a list request ends in `/`, so listing `sys/auth` needs `sudo` and reading it does not.
 pub fn needs_sudo(path: &str) -> bool {
     let (table, path): (&[&str], &str) = if let Some(path) = path.strip_prefix("sys/") {
         (&PROTECTED_SYS, path)

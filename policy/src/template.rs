@@ -1,8 +1,8 @@
-//! Templates in rule paths: `{{identity.entity.name}}` and its kind, resolved against what is known of the caller.
+//! Templates in rule paths, such as `{{identity.entity.name}}`, resolved against the caller's identity.
 
 use std::collections::BTreeMap;
 
-/// What is known of a caller beyond the token. The default knows nothing, so that every templated rule is skipped.
+/// The identity of a caller. The default is empty, so that every templated rule is skipped.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Subject {
     /// The entity that the token belongs to.
@@ -11,42 +11,42 @@ pub struct Subject {
     pub groups: Vec<Group>,
 }
 
-/// A caller as one person or machine, whichever way it logged in.
+/// An identity entity: one person or machine, across all auth methods.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Entity {
-    /// Its id.
+    /// The entity ID.
     pub id: String,
-    /// Its name.
+    /// The entity name.
     pub name: String,
-    /// What an administrator noted about it.
+    /// Metadata set by an administrator.
     pub metadata: BTreeMap<String, String>,
-    /// Its names at the login methods.
+    /// The entity's aliases.
     pub aliases: Vec<Alias>,
 }
 
-/// The name of an entity at one login method.
+/// An entity's identity in one auth method.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Alias {
-    /// The accessor of the login method's mount.
+    /// The accessor of the auth method's mount.
     pub mount_accessor: String,
-    /// The alias's id.
+    /// The alias ID.
     pub id: String,
-    /// The name at that login method.
+    /// The name in that auth method.
     pub name: String,
-    /// What the login method said about it.
+    /// Metadata set by the auth method.
     pub metadata: BTreeMap<String, String>,
-    /// What an administrator noted about it.
+    /// Metadata set by an administrator.
     pub custom_metadata: BTreeMap<String, String>,
 }
 
 /// A group of entities.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Group {
-    /// Its id.
+    /// The group ID.
     pub id: String,
-    /// Its name.
+    /// The group name.
     pub name: String,
-    /// What an administrator noted about it.
+    /// Metadata set by an administrator.
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -132,7 +132,7 @@ impl Alias {
     }
 }
 
-/// An id or a name that is empty is none; an empty note is a value.
+/// Treats an empty ID or name as missing. Empty metadata, by contrast, is a value.
 fn filled(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn every_documented_form() {
+    fn renders_every_documented_template() {
         let subject = Subject {
             entity: Some(Entity {
                 id: "e1".into(),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn balance() {
+    fn detects_unbalanced_braces() {
         for (path, expected) in [
             ("", true),
             ("a{b}", true),

@@ -1,4 +1,4 @@
-//! A radix tree over paths that holds exact rules and prefix rules side by side, so that one walk answers for both.
+//! A radix tree of paths that holds both exact and prefix rules, so that one traversal finds both.
 
 /// A tree in one flat list of nodes; the root is the first.
 #[derive(Debug)]
@@ -11,11 +11,11 @@ struct Node {
     label: Box<[u8]>,
     exact: Option<u32>,
     prefix: Option<u32>,
-    /// First byte of the child's label, and its place; sorted.
+    /// The first byte of each child's label and the child's index, sorted.
     children: Vec<(u8, u32)>,
 }
 
-/// What the tree holds for one path.
+/// The entries that match one path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Found {
     /// The entry for exactly this path.
@@ -39,8 +39,8 @@ impl Tree {
         self.nodes[at].prefix = Some(entry);
     }
 
-    /// What there is for `path`, and for `path` without its last byte, which is where a listing falls back to. One walk, no
-    /// allocation.
+    /// Returns the matches for `path`, and for `path` without its last byte, which list requests fall back to. Takes
+    /// one traversal and does not allocate.
     pub(crate) fn find(&self, path: &str) -> (Found, Found) {
         let mut rest = path.as_bytes();
         let mut node = &self.nodes[0];
@@ -72,7 +72,7 @@ impl Tree {
         }
     }
 
-    /// The place of the node for `key`, made if there is none.
+    /// Returns the index of the node for `key`, creating it if necessary.
     fn node_for(&mut self, mut key: &[u8]) -> usize {
         let mut at = 0;
         while let Some(first) = key.first() {
@@ -104,7 +104,7 @@ impl Tree {
 
     fn add(&mut self, node: Node) -> u32 {
         self.nodes.push(node);
-        // INVARIANT: policies are bounded texts; four thousand million nodes would not fit in memory
+        // INVARIANT: policy size is bounded, and four billion nodes would not fit in memory.
         (self.nodes.len() - 1) as u32
     }
 }
@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn finds_what_a_list_would(
+        fn matches_linear_search(
             entries in prop::collection::vec(("[ab/é]{0,6}", any::<bool>()), 0..24),
             path in "[ab/é]{0,8}",
         ) {

@@ -1,7 +1,7 @@
-//! What a decision costs with 10,000 rules, and a new set of them. The goals are 1 ms for the slowest of a hundred
-//! decisions, and 200 ms for a set in which one document changed.
+//! Benchmarks decisions with 10,000 rules, and building such a rule set. The targets are 1 ms at p99 for a decision,
+//! and 200 ms to rebuild a set after one document changed.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark that cannot run must say so")]
+#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints results and panics on failure")]
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ fn main() {
     let home = || Home { tenant: "acme".to_owned(), suspended: false, strict: false };
     let documents = timed("read one document", DOCUMENTS, || (0..DOCUMENTS).map(document).collect::<Vec<_>>());
     let set = timed("make a set of them", 1, || RuleSet::new(home(), documents));
-    // Every rule is about everybody: no index by principal helps.
+    // Every rule applies to all principals, so the principal index does not help.
     let crowd: Vec<_> = (0..DOCUMENTS).map(crowded).collect();
     let crowd = RuleSet::new(home(), &crowd);
     for (name, set) in

@@ -1,17 +1,17 @@
-//! Bounds on grants and demands, written as annotations of a permit.
+//! Parses grant limits and obligations from the annotations of a permit.
 
 use cedar_policy::{Effect, Policy};
 
 use crate::decision::{Obligation, Revalidate, Terms};
 use crate::json::canonical;
 
-/// Longest and most that a permit may grant.
+/// Maximum TTL and use count that a permit may grant.
 pub(crate) const TTL_S_MAX: u32 = 3600;
 pub(crate) const USES_MAX: u32 = 10_000;
-/// Beginnings of names that are ours.
+/// Prefixes of the annotation names that Keyward reserves.
 const OURS: &[&str] = &["ttl", "max", "revalidate", "renewable", "obligation"];
 
-/// What a policy's annotations say, and all that is wrong with them.
+/// Returns the terms and obligations in a policy's annotations, and all errors found in them.
 pub(crate) fn read(policy: &Policy) -> (Terms, Vec<Obligation>, Vec<String>) {
     let (mut terms, mut obligations, mut faults) = (Terms::default(), Vec::new(), Vec::new());
     for (name, value) in policy.annotations() {
@@ -19,7 +19,7 @@ pub(crate) fn read(policy: &Policy) -> (Terms, Vec<Obligation>, Vec<String>) {
             continue;
         }
         if policy.effect() == Effect::Forbid {
-            faults.push(format!("`@{name}` stands at a `forbid`, which grants nothing"));
+            faults.push(format!("`@{name}` is not allowed on a `forbid`, which grants nothing"));
             continue;
         }
         let read = match name {
@@ -38,7 +38,7 @@ pub(crate) fn read(policy: &Policy) -> (Terms, Vec<Obligation>, Vec<String>) {
             }
             _ => {
                 faults.push(format!(
-                    "`@{name}` is unknown: there are `@ttl_seconds`, `@max_uses`, `@revalidate`, `@renewable` and `@obligation_0`, `@obligation_1` …"
+                    "`@{name}` is unknown: expected `@ttl_seconds`, `@max_uses`, `@revalidate`, `@renewable` or `@obligation_0`, `@obligation_1` …"
                 ));
                 continue;
             }

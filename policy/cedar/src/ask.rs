@@ -1,4 +1,4 @@
-//! What is asked: who wants to do what with which resource, under which circumstances.
+//! Authorization requests: principal, action, resource and context.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,7 @@ use keyward_model::Timestamp;
 
 macro_rules! actions {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// What can be done. The names are those of the schema and of audit records.
+        /// An action on a resource. The schema and audit records use the same names.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
         pub enum Action {
             $($(#[$doc])* $variant,)*
@@ -16,19 +16,20 @@ macro_rules! actions {
             /// Every action.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Its name in the schema.
+            /// Returns the action's name in the schema.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
                 }
             }
 
-            /// Whether it is about the rules themselves. No rule of a tenant may forbid these: it could not be taken back.
+            /// Whether the action manages the rules themselves. Tenant rules cannot forbid these actions, because such
+            /// a rule could never be removed.
             pub fn is_about_rules(self) -> bool {
                 matches!(self, Self::PolicyRead | Self::PolicyWrite | Self::PolicyApprove | Self::PolicyActivate)
             }
 
-            /// The action with this name.
+            /// Looks up an action by name.
             pub fn named(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|action| action.name() == name)
             }
@@ -39,83 +40,83 @@ macro_rules! actions {
 actions! {
     /// Read a value.
     Read = "read",
-    /// See what is known about a secret: versions, keys, labels.
+    /// Read a secret's metadata: versions, keys, labels.
     ReadMetadata = "read_metadata",
-    /// See the names in a folder.
+    /// List a folder.
     List = "list",
     /// Write a version, or settings.
     Write = "write",
-    /// Replace a value by the steps of a rotation.
+    /// Replace a value by running a rotation.
     Rotate = "rotate",
     /// Move an alias.
     Promote = "promote",
     /// Soft-delete.
     Delete = "delete",
-    /// Undo that.
+    /// Undo a soft delete.
     Undelete = "undelete",
-    /// Erase a value for good.
+    /// Erase a value permanently.
     Destroy = "destroy",
-    /// Say whose a secret is.
+    /// Change a secret's owner.
     OwnerUpdate = "owner_update",
-    /// Change what rules look at: classification, retention, schedules.
+    /// Change attributes that rules depend on: classification, retention, schedules.
     Administer = "administer",
-    /// Have the server use a value, without seeing it.
+    /// Have the server use a value without revealing it to the caller.
     Use = "use",
-    /// Get a credential that ends.
+    /// Issue a leased credential.
     IssueLease = "issue_lease",
-    /// Prolong it.
+    /// Renew a lease.
     RenewLease = "renew_lease",
-    /// End it.
+    /// Revoke a lease.
     RevokeLease = "revoke_lease",
     /// Read in an emergency.
     BreakGlass = "break_glass",
-    /// See rules.
+    /// Read rules.
     PolicyRead = "policy_read",
     /// Draft rules.
     PolicyWrite = "policy_write",
     /// Approve drafts.
     PolicyApprove = "policy_approve",
-    /// Put drafts in force.
+    /// Activate drafts.
     PolicyActivate = "policy_activate",
-    /// Search the audit.
+    /// Search the audit log.
     AuditRead = "audit_read",
-    /// Find the names behind the audit's references.
+    /// Resolve references in the audit log to names.
     AuditResolve = "audit_resolve",
 }
 
-/// A question to the rules.
+/// An authorization request to evaluate against the rules.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask<'a> {
-    /// Who asks.
+    /// The caller.
     pub principal: &'a Principal,
-    /// To do what.
+    /// The requested action.
     pub action: Action,
-    /// With what.
+    /// The target of the action.
     pub resource: Resource<'a>,
-    /// Under which circumstances.
+    /// The request context.
     pub circumstances: &'a Circumstances<'a>,
 }
 
-/// Who asks.
+/// The caller of a request.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Principal {
-    /// Its tenant, if that is not the rules' own.
+    /// The principal's tenant, if it differs from the rule set's.
     pub tenant: Option<String>,
-    /// Person or program.
+    /// User or workload.
     pub kind: PrincipalKind,
     /// `alice`, `token:<accessor>` …
     pub name: String,
-    /// All groups that it is in, also by way of others; `policy:<name>` for each of its ACL policies.
+    /// All direct and indirect groups, plus `policy:<name>` for each ACL policy.
     pub groups: Vec<String>,
-    /// All teams that it is in.
+    /// All teams that the principal belongs to.
     pub teams: Vec<String>,
-    /// Of a workload: where it runs.
+    /// The environment that a workload runs in.
     pub environment: Option<String>,
-    /// Nobody may act in its name.
+    /// Whether the principal is disabled, which denies all of its requests.
     pub disabled: bool,
 }
 
-/// Person or program.
+/// The type of a principal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub enum PrincipalKind {
     /// A person.
@@ -125,18 +126,18 @@ pub enum PrincipalKind {
     Workload,
 }
 
-/// A place of secrets, in the text of its URI: `{scheme}://{mount}/{path}`, each octet that URIs do not take as `%XX`.
+/// The location of a secret or folder, as written in its URI `{scheme}://{mount}/{path}`, with percent-encoding.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Place<'a> {
     /// `keyward+kv2`.
     pub scheme: &'a str,
-    /// Without a slash.
+    /// The mount name, without a slash.
     pub mount: &'a str,
-    /// Without slashes at its ends. Empty for the mount itself.
+    /// The path, without leading or trailing slashes. Empty for the mount itself.
     pub path: &'a str,
 }
 
-/// What it is about.
+/// The target of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resource<'a> {
     /// A secret, whether or not it exists.
@@ -145,65 +146,66 @@ pub enum Resource<'a> {
     Folder(Place<'a>),
     /// The rules.
     PolicySet,
-    /// The audit.
+    /// The audit log.
     AuditLog,
 }
 
-/// What rules can ask of a secret.
+/// The attributes of a secret that rules can test.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Attributes {
     /// From 0 (public) to 4 (critical).
     pub classification: u8,
-    /// Nobody reads the value; the server may use it.
+    /// The server may use the value, but callers cannot read it.
     pub egress_only: bool,
-    /// A rotation is under way.
+    /// A rotation is in progress.
     pub rotation_active: bool,
-    /// The team that it belongs to.
+    /// The owning team.
     pub owner_team: Option<String>,
 }
 
 impl Attributes {
-    /// Of a secret that says nothing about itself.
+    /// The attributes of a secret that sets none.
     pub const DEFAULT: Self = Self { classification: 2, egress_only: false, rotation_active: false, owner_team: None };
-    /// Of one that does not exist: what is found out by asking is never that it does.
+    /// The attributes of a secret that does not exist: the highest classification, so that a decision does not reveal
+    /// whether it exists.
     pub const ABSENT: Self = Self { classification: 4, ..Self::DEFAULT };
 }
 
-/// The circumstances: `context` in Cedar. What is not known is absent, never a stand-in.
+/// The request context (`context` in Cedar). Unknown values are absent, never replaced by a placeholder.
 #[derive(Clone, Copy, Debug)]
 pub struct Circumstances<'a> {
-    /// The moment of the decision.
+    /// The time of the decision.
     pub now: Timestamp,
-    /// What for.
+    /// The purpose that the caller declared.
     pub purpose: Option<&'a str>,
-    /// Through which API: `vault`, `native`.
+    /// The API used: `vault`, `native`.
     pub channel: Option<&'a str>,
-    /// Seconds since a second factor was seen; `None` if there was none.
+    /// Seconds since a second factor was verified; `None` if there was none.
     pub mfa_age_s: Option<i64>,
-    /// Where the request came from.
+    /// The client's address.
     pub source_ip: Option<IpAddr>,
-    /// The cluster that it came from.
+    /// The client's cluster.
     pub source_cluster: Option<&'a str>,
-    /// The ticket that it is for.
+    /// The ticket that the request refers to.
     pub ticket: Option<Ticket<'a>>,
-    /// What the sender proved on this request.
+    /// The sender's proof of possession for this request.
     pub sender: Sender,
-    /// One entry of the value; `None` for all.
+    /// The requested key of the secret; `None` for all keys.
     pub key: Option<&'a str>,
-    /// A version was named by its number.
+    /// Whether the version was selected by number.
     pub version_pinned: bool,
-    /// The alias that names the version: `current` where nothing does.
+    /// The alias that selects the version; `current` if the request selects none.
     pub alias: Option<&'a str>,
-    /// Who acts for the principal.
+    /// The actor acting on behalf of the principal.
     pub actor: Option<&'a str>,
     /// Where the value is to be used.
     pub destination: Option<Destination<'a>>,
-    /// The emergency.
+    /// The declared emergency, for break-glass access.
     pub emergency: Option<Emergency>,
 }
 
 impl Circumstances<'_> {
-    /// Nothing is known but the moment.
+    /// Creates a context with only the time set.
     pub const fn at(now: Timestamp) -> Self {
         Self {
             now,
@@ -224,28 +226,28 @@ impl Circumstances<'_> {
     }
 }
 
-/// A ticket.
+/// A reference to a ticket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ticket<'a> {
-    /// Its id.
+    /// The ticket ID.
     pub id: &'a str,
-    /// Whether it was looked up.
+    /// Whether the ticket was verified.
     pub verified: bool,
 }
 
-/// How the sender of a request proved to hold a key.
+/// The way in which the sender of a request proved possession of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub enum Sender {
-    /// It did not.
+    /// No proof.
     #[default]
     Unbound,
-    /// By a DPoP proof (RFC 9449).
+    /// A DPoP proof (RFC 9449).
     Dpop,
-    /// By its certificate (RFC 8705).
+    /// A client certificate (RFC 8705).
     Mtls,
 }
 
-/// Where a value is to be used.
+/// The destination at which a value is to be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Destination<'a> {
     /// `http`, `sql` …
@@ -256,13 +258,13 @@ pub struct Destination<'a> {
     pub port: u16,
 }
 
-/// What is said about an emergency.
+/// The details of a declared emergency.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Emergency {
-    /// Characters of its reason.
+    /// The length of the reason, in characters.
     pub reason_len: i64,
-    /// How many approved.
+    /// The number of approvals.
     pub approvals: i64,
-    /// For how long it is asked.
+    /// The requested duration.
     pub duration_minutes: i64,
 }

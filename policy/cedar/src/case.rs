@@ -1,4 +1,4 @@
-//! A question in Cedar's words: the request, and the entities that rules may look at.
+//! Converts a request into Cedar's input: a Cedar request and the entities that rules may read.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,10 +11,10 @@ use crate::ground::{Ground, Kind, ground};
 use crate::question::members;
 use crate::{Action, Home};
 
-/// Seconds since a second factor was seen, where none was.
+/// The value of `mfa_age_s` when no second factor was verified.
 const NO_MFA_AGE_S: i64 = 999_999;
 
-/// See the module.
+/// A Cedar request with its entities.
 pub(crate) struct Case {
     pub(crate) action: Action,
     pub(crate) principal: Name,
@@ -23,7 +23,7 @@ pub(crate) struct Case {
     pub(crate) entities: Entities,
 }
 
-/// An entity, and all that it is in.
+/// An entity and all of its ancestors.
 #[derive(Clone, Debug)]
 pub(crate) struct Name {
     pub(crate) uid: EntityUid,
@@ -33,10 +33,10 @@ pub(crate) struct Name {
 pub(crate) type Attribute = (String, Value);
 
 impl Case {
-    /// A question, and `changes` to its context: members that replace those it has, or with `null` take them away.
+    /// Converts a request. Members of `changes` override those of its context; `null` removes one.
     ///
     /// # Errors
-    /// What does not fit the schema.
+    /// The request does not match the schema.
     pub(crate) fn of(home: &Home, ask: &Ask<'_>, changes: &Map<String, serde_json::Value>) -> Result<Self, String> {
         let mut context = context(ask.circumstances);
         if !changes.is_empty() {
@@ -46,7 +46,7 @@ impl Case {
         Self::new(home, ask.principal, ask.action, ask.resource, context)
     }
 
-    /// The same with a context that nobody has checked.
+    /// Like [`Self::of`], but takes a context that has not been validated yet.
     pub(crate) fn new(
         home: &Home,
         principal: &Principal,
@@ -54,7 +54,7 @@ impl Case {
         resource: Resource<'_>,
         context: Vec<Attribute>,
     ) -> Result<Self, String> {
-        let ground = ground().ok_or("the shipped schema cannot be read")?;
+        let ground = ground().ok_or("cannot parse the built-in schema")?;
         let named = || {
             let mut entities = tenants(ground, home, principal)?;
             let principal = self::principal(ground, home, principal, &mut entities)?;
@@ -67,7 +67,7 @@ impl Case {
         let context = Context::from_pairs(context).map_err(|error| error.to_string())?;
         let request =
             Request::new(who, asked, what, context, Some(ground.schema())).map_err(|error| error.to_string())?;
-        // What is made here fits the schema, as a test shows; to check it each time would take as long as all the rest.
+        // These entities match the schema, as a test checks. Validating them here would double the cost of a decision.
         let entities = ground.actions.clone().add_entities(entities, None).map_err(|error| error.to_string())?;
         Ok(Self { action, principal, resource, request, entities })
     }
@@ -86,7 +86,7 @@ fn tenants(ground: &Ground, home: &Home, principal: &Principal) -> Option<Vec<En
     Some(tenants)
 }
 
-/// Groups and teams are always those of the rules' own tenant, whoever stands in them.
+/// Groups and teams always belong to the rule set's tenant, even if the principal does not.
 fn principal(ground: &Ground, home: &Home, principal: &Principal, entities: &mut Vec<Entity>) -> Option<Name> {
     let tenant = principal.tenant.as_deref().unwrap_or(&home.tenant);
     let home_of = ground.entity(Kind::Tenant, tenant);
@@ -102,7 +102,7 @@ fn principal(ground: &Ground, home: &Home, principal: &Principal, entities: &mut
         ("disabled".to_owned(), Value::new_bool(principal.disabled)),
     ]);
     if kind == Kind::Workload {
-        // No secret is in the environment without a name, which is that of programs that run nobody knows where.
+        // Workloads with no known environment get the unnamed one, which contains no secret.
         let name = principal.environment.as_deref().unwrap_or_default();
         let environment = ground.named(Kind::Environment, tenant, name);
         let tier = HashMap::from([("tier".to_owned(), Value::new_string(name.to_owned()))]);
@@ -145,7 +145,7 @@ fn root(place: Place<'_>) -> String {
     format!("{}://{}/", place.scheme, place.mount)
 }
 
-/// The folders, the mount and the environment of a place, by its text alone: whether there is such a place has no part in it.
+/// Returns the folders, mount and environment of a location. Derived from the path alone, whether or not it exists.
 fn above(ground: &Ground, home: &Home, place: Place<'_>) -> HashSet<EntityUid> {
     let root = root(place);
     let environment = place.path.split('/').next().unwrap_or_default();
@@ -170,7 +170,7 @@ fn secret(ground: &Ground, home: &Home, known: &Attributes) -> impl Iterator<Ite
     .chain(owner.map(|team| ("owner_team".to_owned(), Value::new_entity_uid(team))))
 }
 
-/// What Cedar calls the context.
+/// Builds the attributes of the Cedar context.
 pub(crate) fn context(known: &Circumstances<'_>) -> Vec<Attribute> {
     let mut now = Vec::with_capacity(24);
     known.now.write_rfc3339(&mut now, Fraction::Millis);
@@ -188,7 +188,7 @@ pub(crate) fn context(known: &Circumstances<'_>) -> Vec<Attribute> {
     context.put("version_pinned", Some(Value::new_bool(known.version_pinned)));
     context.put("purpose", known.purpose.map(text));
     context.put("channel", known.channel.map(text));
-    // An IPv4 address in the clothes of version 6 would be in no range of version 4.
+    // An IPv4-mapped IPv6 address would not match any IPv4 range.
     context.put("source_ip", known.source_ip.map(|address| Value::new_ip(address.to_canonical().to_string())));
     context.put("source_cluster", known.source_cluster.map(text));
     context.put("key", known.key.map(text));

@@ -1,4 +1,4 @@
-//! Documents in the Cedar language.
+//! Compiles documents written in the Cedar language.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use crate::rule::{GUARD, Rule};
 use crate::source::{Source, Statement, statements};
 use crate::{Fault, annotations, lint};
 
-/// How deep expressions may stand in one another. Cedar walks them by recursion.
+/// Maximum nesting depth of expressions. Cedar traverses them recursively.
 pub(crate) const DEPTH_MAX: usize = 100;
-/// How many attributes away from the question a rule may look.
+/// Maximum length of a chain of entity dereferences, starting from the request.
 const LEVEL_MAX: u32 = 2;
 const ID_BYTES_MAX: usize = 200;
 
@@ -37,7 +37,9 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
         if let Err(text) = check_id(&id) {
             draft.faults.push(source.fault(statement.start, text));
         } else if let Some(first) = seen.insert(id.clone(), line) {
-            draft.faults.push(source.fault(statement.start, format!("`@id(\"{id}\")` stands at line {first}, too")));
+            draft
+                .faults
+                .push(source.fault(statement.start, format!("`@id(\"{id}\")` is already used at line {first}")));
         }
         let spot = Spot { source, start: statement.start };
         let policy = policy.new_id(PolicyId::new(&id));
@@ -50,7 +52,7 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
     draft
 }
 
-/// The guards of the program itself.
+/// Compiles the built-in guards.
 pub(crate) fn guards(ground: &Ground, text: &str) -> Result<Vec<Arc<Rule>>, Vec<Fault>> {
     let source = Source::new(text);
     let mut draft = Draft::default();
@@ -71,20 +73,20 @@ pub(crate) fn guards(ground: &Ground, text: &str) -> Result<Vec<Arc<Rule>>, Vec<
     }
 }
 
-/// Where a policy comes from: what is said about it is said there.
+/// The position of a policy in its document, used for diagnostics.
 pub(crate) struct Spot<'a> {
     pub(crate) source: &'a Source<'a>,
     pub(crate) start: usize,
 }
 
-/// Reads the annotations of a policy that has its id, and makes a rule of it. `None` once the document has a fault.
+/// Reads the annotations of a policy whose ID is set, and builds a rule. Returns `None` once the document has an error.
 pub(crate) fn finish(ground: &Ground, policy: Policy, spot: &Spot<'_>, draft: &mut Draft) -> Option<Rule> {
     let (terms, obligations, faults) = annotations::read(&policy);
     draft.faults.extend(faults.into_iter().map(|text| spot.source.fault(spot.start, text)));
     if draft.faults.is_empty() { Rule::new(ground, policy, terms, obligations) } else { None }
 }
 
-/// Validates a policy against the schema, and adds the faults and warnings to the draft.
+/// Validates a policy against the schema, and adds the errors and warnings to the draft.
 pub(crate) fn validate(ground: &Ground, policy: &Policy, spot: &Spot<'_>, draft: &mut Draft) {
     let Ok(set) = PolicySet::from_policies([policy.clone()]) else {
         draft.faults.push(spot.source.fault(spot.start, "this policy cannot be validated"));
@@ -95,7 +97,7 @@ pub(crate) fn validate(ground: &Ground, policy: &Policy, spot: &Spot<'_>, draft:
     for warning in result.validation_warnings() {
         match warning {
             ValidationWarning::ImpossiblePolicy(_) | ValidationWarning::InvalidActionApplication(_) => {
-                let text = "this can never apply: nothing fits its scope and conditions together";
+                let text = "this can never apply: no request matches both its scope and its conditions";
                 draft.faults.push(spot.source.fault(spot.start, text));
             }
             _ => draft.warnings.push(spot.say(warning)),
@@ -113,14 +115,14 @@ impl Spot<'_> {
         }
     }
 
-    /// What Cedar says, at the place that it says it of.
+    /// Converts a Cedar diagnostic, keeping its position.
     fn say(&self, diagnostic: &(impl Diagnostic + ?Sized)) -> Fault {
         let offset = diagnostic.labels().and_then(|mut labels| labels.next()).map_or(0, |label| label.offset());
         let text = diagnostic.to_string();
-        // It begins with the policy's id, which the line tells.
+        // Strip the leading policy ID: the line number identifies the policy.
         let text =
             text.strip_prefix("for policy `").and_then(|rest| rest.split_once("`, ")).map_or(&*text, |(_, text)| text);
-        // One fault for all actions that share it.
+        // Strip the action, so that an error shared by several actions is reported once.
         let text = match text.split_once(" in context for Keyward::Action::\"") {
             Some((before, after)) => format!("{before}{}", after.split_once('"').map_or("", |(_, after)| after)),
             None => text.to_owned(),
@@ -151,7 +153,7 @@ fn check_id(id: &str) -> Result<(), String> {
     if id.is_empty() {
         Err("the policy has no name: write `@id(\"…\")` before it".to_owned())
     } else if id.to_ascii_lowercase().starts_with(GUARD) {
-        Err(format!("`@id(\"{id}\")`: names that begin with `{GUARD}` are those of the shipped rules"))
+        Err(format!("`@id(\"{id}\")`: names that begin with `{GUARD}` are reserved for built-in rules"))
     } else if id.len() > ID_BYTES_MAX || id.chars().any(char::is_control) {
         Err(format!("`@id`: at most {ID_BYTES_MAX} bytes without control characters"))
     } else {

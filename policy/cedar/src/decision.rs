@@ -1,26 +1,26 @@
-//! What the rules say.
+//! The result of evaluating rules.
 
 use std::sync::Arc;
 
-/// The answer of the rules. Who permits where no rule does, and no rule forbids, is the other source's to say.
+/// The decision of the rules. If no rule permits or forbids, ACL policies decide.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
-    /// What comes out.
+    /// The outcome.
     pub effect: Effect,
-    /// Ids of the rules that made it so.
+    /// IDs of the rules that determined the outcome.
     pub determining: Vec<Arc<str>>,
-    /// Ids of guards that would have refused in strict mode.
+    /// IDs of the guards that would have denied in strict mode.
     pub would_deny: Vec<Arc<str>>,
-    /// Ids of rules that failed: these want mending.
+    /// IDs of the rules that failed to evaluate and need fixing.
     pub errors: Vec<Arc<str>>,
-    /// Bounds that the permitting rules put on a grant, the strictest of each.
+    /// The strictest of each limit that the permitting rules put on a grant.
     pub terms: Terms,
-    /// What the permitting rules demand.
+    /// The obligations of the permitting rules.
     pub obligations: Vec<Obligation>,
 }
 
 impl Decision {
-    /// An answer that no rule had a part in.
+    /// Creates a decision to which no rule contributed.
     pub(crate) fn without_rules(effect: Effect) -> Self {
         Self {
             effect,
@@ -34,42 +34,42 @@ impl Decision {
 }
 
 impl Effect {
-    /// Whether this refuses, whatever another source permits.
+    /// Whether this denies the request, even if an ACL policy allows it.
     pub fn refuses(self) -> bool {
         matches!(self, Self::Forbid | Self::PolicyError | Self::Schema)
     }
 }
 
-/// What comes out.
+/// The outcome of a decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// A rule permits, and none forbids.
     Permit,
     /// A rule forbids.
     Forbid,
-    /// No rule says anything.
+    /// No rule applies.
     Silent,
-    /// A rule failed while it was evaluated: nobody knows what it would have said, so this refuses.
+    /// A rule failed to evaluate. Its result is unknown, so the request is denied.
     PolicyError,
-    /// The question does not fit the schema: this refuses.
+    /// The request does not match the schema and is denied.
     Schema,
 }
 
-/// Bounds on a grant.
+/// Limits on a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Terms {
-    /// Seconds that it holds at most.
+    /// Maximum TTL, in seconds.
     pub ttl_s: Option<u32>,
-    /// Uses at most.
+    /// Maximum number of uses.
     pub max_uses: Option<u32>,
-    /// When it is decided anew.
+    /// The revalidation mode.
     pub revalidate: Revalidate,
-    /// Whether it can be renewed.
+    /// Whether the grant can be renewed.
     pub renewable: bool,
 }
 
 impl Terms {
-    /// The stricter of each.
+    /// Returns the stricter of each limit.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let least = |one: Option<u32>, other: Option<u32>| one.into_iter().chain(other).min();
@@ -83,7 +83,7 @@ impl Terms {
 }
 
 impl Revalidate {
-    /// The stricter one.
+    /// Returns the stricter mode.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
@@ -97,23 +97,23 @@ impl Revalidate {
     }
 }
 
-/// When a grant is decided anew. The later of these is the stricter.
+/// The revalidation mode of a grant. Later variants are stricter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub enum Revalidate {
-    /// When something changed that it was decided by.
+    /// When an input of the decision changes.
     #[default]
     OnChange,
-    /// Also when so many seconds have passed.
+    /// On change, and also after this many seconds.
     Interval(u32),
-    /// At each use.
+    /// On every use.
     EachUse,
 }
 
-/// A demand.
+/// A requirement that a permit attaches to access.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Obligation {
     /// `custom`, `notification`, `step-up` …
     pub kind: String,
-    /// The rest, as JSON.
+    /// The properties, as JSON.
     pub properties: String,
 }

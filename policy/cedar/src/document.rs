@@ -1,4 +1,4 @@
-//! A document: one named text of rules, and what it is read into.
+//! Rule documents and their compiled form.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use crate::rule::Rule;
 use crate::source::{Source, statements};
 use crate::{cedar_text, json};
 
-/// The longest text, in bytes.
+/// Maximum size of a document, in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-/// Most rules of a document. Each takes some 10 kB.
+/// Maximum number of rules in a document. Each takes about 10 kB.
 const RULES_MAX: usize = 10_000;
-/// Most faults that are told of at once.
+/// Maximum number of errors reported at once.
 pub(crate) const FAULTS_MAX: usize = 100;
 
-/// A text of rules, as people write it.
+/// A named source text of rules.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Document {
-    /// What it is called.
+    /// The document's name.
     pub name: String,
-    /// How it is written.
+    /// The language of the text.
     pub language: Language,
-    /// The text.
+    /// The source text.
     pub text: String,
 }
 
@@ -37,7 +37,7 @@ pub struct Expansion {
 }
 
 impl Expansion {
-    /// Measures a document without compiling it, in time linear in its text. Faults are left to [`Compiled::read`].
+    /// Measures a document without compiling it, in time linear in its text. Errors are left to [`Compiled::read`].
     pub fn of(document: &Document) -> Self {
         let source = Source::new(&document.text);
         let expanded = match document.language {
@@ -55,7 +55,7 @@ impl Expansion {
     }
 }
 
-/// How a document is written.
+/// The language of a document.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Language {
@@ -65,19 +65,19 @@ pub enum Language {
     Cedar,
 }
 
-/// Something wrong with a document, or worth a look.
+/// An error or warning about a document.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, thiserror::Error)]
 #[error("line {line}, column {column}: {text}")]
 pub struct Fault {
-    /// From 1.
+    /// The line, starting at 1.
     pub line: u32,
-    /// In characters, from 1.
+    /// The column in characters, starting at 1.
     pub column: u32,
-    /// In words.
+    /// The message.
     pub text: String,
 }
 
-/// How a place was read that was written in short.
+/// A resource shorthand and the URI that it resolved to.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Reading {
     /// `prod/payments/*`
@@ -86,18 +86,19 @@ pub struct Reading {
     pub read_as: String,
 }
 
-/// What the names in a document mean.
+/// The information needed to resolve names in a document.
 #[derive(Clone, Copy)]
 pub struct Site<'a> {
-    /// The tenant whose rules they are.
+    /// The tenant that owns the rules.
     pub tenant: &'a str,
-    /// The version of the rules that the document is part of. JSON policies note it; it decides nothing.
+    /// The revision of the rule set that the document belongs to. Recorded in JSON policies; it does not affect
+    /// decisions.
     pub revision: u64,
-    /// The scheme of the tenant's mount of this name, such as `keyward+kv2`.
+    /// Returns the URI scheme of the tenant's mount with this name, such as `keyward+kv2`.
     pub scheme_of: &'a dyn Fn(&str) -> Option<String>,
 }
 
-/// A document ready for sets of rules. It does not change, so that many sets can share it.
+/// A compiled document. It is immutable, so that many rule sets can share it.
 pub struct Compiled {
     pub(crate) name: Arc<str>,
     pub(crate) rules: Vec<Placed>,
@@ -105,14 +106,14 @@ pub struct Compiled {
     readings: Vec<Reading>,
 }
 
-/// A rule and where it stands.
+/// A rule and its position in the document.
 pub(crate) struct Placed {
     pub(crate) rule: Arc<Rule>,
     pub(crate) line: u32,
     pub(crate) column: u32,
 }
 
-/// What a reader makes of a text.
+/// The intermediate result of compiling a document.
 #[derive(Default)]
 pub(crate) struct Draft {
     pub(crate) rules: Vec<Placed>,
@@ -122,28 +123,29 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Whether to stop reading, here: there are too many rules, or enough faults.
+    /// Whether to stop compiling because there are too many rules or errors.
     pub(crate) fn is_full(&mut self, source: &Source<'_>, at: usize) -> bool {
         if self.rules.len() >= RULES_MAX {
-            self.faults.push(source.fault(at, format!("more than {RULES_MAX} rules: make several documents of them")));
+            self.faults
+                .push(source.fault(at, format!("more than {RULES_MAX} rules: split them into several documents")));
         }
         self.faults.len() >= FAULTS_MAX || self.rules.len() >= RULES_MAX
     }
 }
 
 impl Compiled {
-    /// Reads a document.
+    /// Compiles a document.
     ///
     /// # Errors
-    /// All that is wrong with it, in the order of the text.
+    /// All errors found, in source order.
     pub fn read(document: &Document, site: &Site<'_>) -> Result<Self, Vec<Fault>> {
         let source = Source::new(&document.text);
         if document.text.len() > DOCUMENT_BYTES_MAX {
             let text =
-                format!("{} bytes are too many: a document has at most {DOCUMENT_BYTES_MAX}", document.text.len());
+                format!("the document is too large: {} bytes, the limit is {DOCUMENT_BYTES_MAX}", document.text.len());
             return Err(vec![source.fault(0, text)]);
         }
-        let Some(ground) = ground() else { return Err(vec![source.fault(0, "the shipped schema cannot be read")]) };
+        let Some(ground) = ground() else { return Err(vec![source.fault(0, "cannot parse the built-in schema")]) };
         let mut draft = match document.language {
             Language::Cedar => cedar_text::read(ground, &source, site),
             Language::Json => json::read(ground, &source, site),
@@ -163,17 +165,17 @@ impl Compiled {
         &self.name
     }
 
-    /// The ids of its rules, in order.
+    /// The IDs of its rules, in order.
     pub fn ids(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().map(|placed| &*placed.rule.id)
     }
 
-    /// What works, but is hardly meant.
+    /// Warnings about rules that are valid but probably unintended.
     pub fn warnings(&self) -> &[Fault] {
         &self.warnings
     }
 
-    /// How places were read that were written in short.
+    /// The resource shorthands and the URIs that they resolved to.
     pub fn readings(&self) -> &[Reading] {
         &self.readings
     }

@@ -1,4 +1,4 @@
-//! Why a decision came out as it did, and what is missing for another.
+//! Explains a decision, and which conditions a denied request fails to meet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,34 +13,35 @@ use crate::case::{Case, context};
 use crate::rule::{Rule, Verdict};
 use crate::{Action, Ask, Circumstances, Decision, Effect, Principal, Resource, RuleSet, words};
 
-/// Most permits that are told of.
+/// Maximum number of near misses reported.
 const NEAR_MISSES_MAX: usize = 20;
-/// Most permits that are looked at for these.
+/// Maximum number of permits examined for near misses.
 const LOOKED_AT_MAX: usize = 1000;
-/// The same where somebody waits who did not ask for an explanation.
+/// The same limit for callers that are waiting for a response and did not request an explanation.
 const GLANCED_AT_MAX: usize = 8;
 
-/// See the module.
+/// A decision with its reasons.
 #[derive(Clone, Debug)]
 pub struct Explanation {
-    /// What was decided.
+    /// The decision.
     pub decision: Decision,
     /// Permits for this principal, action and resource whose conditions do not hold, the nearest first.
     pub near_misses: Vec<NearMiss>,
-    /// What would lift the refusal, as in "needs the purpose `charge`". Empty where nothing would that a caller can add.
+    /// The requirements that would lift the denial, as in "needs the purpose `charge`". Empty if the caller can supply
+    /// none.
     pub needs: Vec<String>,
-    /// The same, coarse.
+    /// A coarse summary of `needs`.
     pub hint: Hint,
-    /// What does not fit the schema, with [`Effect::Schema`].
+    /// The schema violation, if the effect is [`Effect::Schema`].
     pub misfit: Option<String>,
 }
 
-/// A rule that would permit, but for a condition.
+/// A permit whose scope matches but whose conditions do not hold.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct NearMiss {
-    /// Its id.
+    /// The rule ID.
     pub id: Arc<str>,
-    /// What it asks for beyond what is there.
+    /// The unmet requirements.
     pub wants: Vec<String>,
     /// The clauses that do not hold.
     pub failed: Vec<Failed>,
@@ -49,32 +50,32 @@ pub struct NearMiss {
 /// A clause that does not hold.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Failed {
-    /// Which of the rule's clauses, from 0.
+    /// The clause's index in the rule, starting at 0.
     pub index: usize,
     /// The clause.
     pub text: String,
-    /// What is known of that which it looks at.
+    /// The request's values for the attributes that the clause reads.
     pub observed: BTreeMap<String, String>,
 }
 
-/// What a caller may be told who cannot see the rules.
+/// A denial reason that may be shown to a caller who cannot read the rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hint {
     /// A second factor is missing, or too old.
     NeedMfa,
     /// A ticket is missing.
     NeedTicket,
-    /// The request proves no key of the sender.
+    /// The request has no proof of possession of the sender's key.
     NeedBinding,
-    /// The source is none of those that may.
+    /// The source is not an allowed one.
     WrongSource,
-    /// The purpose is another, or missing.
+    /// The purpose is wrong or missing.
     WrongPurpose,
-    /// Nothing helps that can be named.
+    /// No more specific hint applies.
     NotPermitted,
 }
 
-/// The beginnings of attributes that a hint stands for.
+/// Attribute prefixes and their hints.
 const HINTS: &[(&str, Hint)] = &[
     ("context.mfa", Hint::NeedMfa),
     ("context.ticket", Hint::NeedTicket),
@@ -83,12 +84,12 @@ const HINTS: &[(&str, Hint)] = &[
     ("context.purpose", Hint::WrongPurpose),
 ];
 
-/// Facts, and what is asked for beside them.
+/// Pairs of a general attribute and a more specific one that makes it redundant in an explanation.
 const NARROWER: &[(&str, &str)] =
     &[("context.mfa", "context.mfa_age_s"), ("context.sender.bound", "context.sender.method")];
 
 impl Hint {
-    /// Its name in answers.
+    /// Returns the hint's name in responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::NeedMfa => "need_mfa",
@@ -107,18 +108,19 @@ impl Hint {
 }
 
 impl RuleSet {
-    /// Decides, and says why. `changes` are members of the schema's `Ctx` that replace what the question has; `null` takes
-    /// one away.
+    /// Decides a request and explains the decision. `changes` are members of the schema's `Ctx` that override the
+    /// request's context; `null` removes one.
     pub fn explain(&self, ask: &Ask<'_>, changes: &Map<String, Value>) -> Explanation {
         self.look_at(ask, changes, LOOKED_AT_MAX)
     }
 
-    /// The same at little cost: of the permits that miss, only a few are looked at, which may not be the nearest.
+    /// A cheaper [`Self::explain`]: it examines only a few permits, which may not be the nearest misses.
     pub fn glance(&self, ask: &Ask<'_>) -> Explanation {
         self.look_at(ask, &Map::new(), GLANCED_AT_MAX)
     }
 
-    /// The permits for an action on a resource, whoever asks: the id of each, and whom it is about.
+    /// Returns the permits for an action on a resource, for any principal: the ID of each, and a description of its
+    /// principals.
     pub fn permits(&self, action: Action, resource: Resource<'_>) -> Vec<(Arc<str>, String)> {
         let nobody = Principal::default();
         let Ok(case) = Case::new(&self.home, &nobody, action, resource, context(&Circumstances::at(Timestamp(0))))
@@ -170,7 +172,8 @@ impl RuleSet {
         near
     }
 
-    /// What the `unless` clauses of the refusing rules ask for. A rule without one cannot be met.
+    /// Returns the unmet `unless` conditions of the denying rules. A rule without an `unless` clause cannot be
+    /// satisfied.
     fn lacking_for_forbids(&self, case: &Case, decision: &Decision) -> Lacking {
         let mut all = Lacking::default();
         for rule in self.index.candidates(case).filter(|rule| decision.determining.contains(&rule.id)) {
@@ -190,7 +193,7 @@ impl RuleSet {
     }
 }
 
-/// What is asked for and not there: in words, and the attributes that it is about.
+/// Unmet conditions: their descriptions, and the attributes that they read.
 #[derive(Clone, Default)]
 struct Lacking {
     words: Vec<String>,
@@ -198,11 +201,11 @@ struct Lacking {
 }
 
 impl Lacking {
-    /// The parts of a condition that do not hold.
+    /// Adds the parts of a condition that do not hold.
     fn add(&mut self, case: &Case, expr: &Expr) {
         let parts = words::parts(expr).into_iter().filter(|part| !holds(case, part));
         let mut parts: Vec<_> = parts.map(|part| (part, words::attributes(part))).collect();
-        // Whether a thing is there at all need not be said where something is asked of it.
+        // Omit a presence test if another part tests the same attribute.
         let about = |path: &String, other: &Vec<String>| other.iter().any(|longer| longer.starts_with(&**path));
         let all = parts.clone();
         parts.retain(|(part, paths)| {
@@ -210,7 +213,7 @@ impl Lacking {
             let others = all.iter().filter(|(other, _)| !std::ptr::eq(*other, *part));
             !is_presence || !others.into_iter().any(|(_, other)| paths.iter().all(|path| about(path, other)))
         });
-        // Nor need the plain fact where a narrower one is asked for.
+        // Omit a general attribute if a more specific one is required.
         let narrower = |path: &str| {
             let narrow = NARROWER.iter().find(|(plain, _)| *plain == path).map(|(_, narrow)| *narrow);
             narrow.is_some_and(|narrow| all.iter().any(|(_, paths)| paths.iter().any(|path| path == narrow)))
@@ -250,7 +253,7 @@ fn failing(rule: &Rule, case: &Case) -> (Vec<Failed>, Lacking) {
     (failed, lacking)
 }
 
-/// Whether an expression is true of the question. One that fails is not.
+/// Whether an expression is true for the request. An evaluation error counts as false.
 fn holds(case: &Case, expr: &Expr) -> bool {
     let (who, what) = (PrincipalConstraint::Any, ResourceConstraint::Any);
     let template = pst::Template::new("clause", pst::Effect::Permit, who, ActionConstraint::Any, what);
@@ -264,7 +267,7 @@ fn holds(case: &Case, expr: &Expr) -> bool {
     })
 }
 
-/// What the question says at `context.<attribute>`.
+/// Returns the request's value of `context.<attribute>`.
 fn known(case: &Case, path: &str) -> Option<String> {
     let attribute = path.strip_prefix("context.")?.split('.').next()?;
     Some(case.request.context()?.get(attribute)?.to_string())

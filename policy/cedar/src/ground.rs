@@ -1,4 +1,4 @@
-//! What all sets of rules stand on: the schema, the names in it, and the guards that ship with the program.
+//! The built-in schema, its entity types and the built-in guards, shared by all rule sets.
 
 use std::str::FromStr;
 use std::sync::{Arc, LazyLock};
@@ -18,7 +18,7 @@ macro_rules! kinds {
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(crate) enum Kind { $($kind,)* }
 
-        /// Their names, in order.
+        /// The names of the entity types, in order.
         const KINDS: &[&str] = &[$(stringify!($kind),)*];
     };
 }
@@ -26,16 +26,16 @@ macro_rules! kinds {
 kinds! { Tenant Environment Group Team User Workload Mount Folder Secret PolicySet AuditLog Action }
 
 impl Kind {
-    /// Its name without the namespace.
+    /// Returns the type's name without the namespace.
     pub(crate) fn name(self) -> &'static str {
         KINDS[self as usize]
     }
 }
 
-/// See the module.
+/// The parsed built-in schema.
 pub(crate) struct Ground {
     pub(crate) validator: Validator,
-    /// The actions and their groups as entities: without them no rule about a group of actions applies.
+    /// The actions and action groups as entities. Rules about an action group need these to match.
     pub(crate) actions: Entities,
     types: Vec<EntityTypeName>,
 }
@@ -52,12 +52,12 @@ static GROUND: LazyLock<Option<Ground>> = LazyLock::new(|| {
 
 static SHIPPED: LazyLock<Option<Vec<Arc<Rule>>>> = LazyLock::new(|| cedar_text::guards(ground()?, GUARDS).ok());
 
-/// The ground. `None` cannot be, as a test shows; then everything refuses.
+/// Returns the built-in schema. A test checks that this is never `None`; if it were, every request would be denied.
 pub(crate) fn ground() -> Option<&'static Ground> {
     GROUND.as_ref()
 }
 
-/// The shipped guards, likewise.
+/// Returns the built-in guards. `None` has the same meaning as for [`builtin_schema`].
 pub(crate) fn guards() -> Option<&'static [Arc<Rule>]> {
     SHIPPED.as_deref()
 }
@@ -80,7 +80,7 @@ impl Ground {
         EntityUid::from_type_name_and_id(self.type_name(kind).clone(), EntityId::new(id))
     }
 
-    /// Which actions `listed` means, if it is an action or a group of them.
+    /// Expands `listed`, an action or an action group, into a set of actions.
     pub(crate) fn actions_of(&self, listed: &EntityUid) -> Actions {
         let below = |action: &Action| {
             let uid = self.entity(Kind::Action, action.name());

@@ -1,5 +1,5 @@
-//! Which rules a question can meet. Cedar looks at every rule of a set; this leaves out those whose scope does not take in
-//! the question, which ends their evaluation before any condition.
+//! Index of rules by scope. Cedar evaluates every rule of a set; the index skips rules whose scope does not match the
+//! request, which Cedar would reject before evaluating any condition.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::case::{Case, Name};
 use crate::ground::Actions;
 use crate::rule::Rule;
 
-/// Rules by the entity that their principal is or is in, and below that by the one of their resource.
+/// Rules indexed by the entity in their principal scope, then by the entity in their resource scope.
 #[derive(Default)]
 pub(crate) struct Index(ByEntity<ByEntity<Vec<Entry>>>);
 
@@ -19,7 +19,7 @@ type Entry = (Actions, Arc<Rule>);
 #[derive(Default)]
 struct ByEntity<T> {
     named: HashMap<EntityUid, T>,
-    /// Of scopes that name no entity.
+    /// The bucket for scopes that name no entity.
     any: T,
 }
 
@@ -32,7 +32,7 @@ impl<T: Default> ByEntity<T> {
     }
 
     fn of<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a T> {
-        // Most questions find less here than they have names.
+        // Skip the lookups if the map is empty: it usually has fewer entries than the request has ancestors.
         let entities = (!self.named.is_empty()).then(|| std::iter::once(&name.uid).chain(&name.above));
         entities.into_iter().flatten().filter_map(|entity| self.named.get(entity)).chain([&self.any])
     }
@@ -45,14 +45,14 @@ impl Index {
         place.push((scope.actions, Arc::clone(rule)));
     }
 
-    /// The rules about the action and the resource, whoever asks.
+    /// Returns the rules that match the action and resource, for any principal.
     pub(crate) fn about<'a>(&'a self, case: &'a Case) -> impl Iterator<Item = &'a Arc<Rule>> {
         let of_anybody = self.0.named.values().chain([&self.0.any]);
         let rules = of_anybody.flat_map(|rules| rules.of(&case.resource)).flatten();
         rules.map(|(_, rule)| rule).filter(|rule| rule.scope.is_about(case))
     }
 
-    /// The rules whose scope takes in the question.
+    /// Returns the rules whose scope matches the request.
     pub(crate) fn candidates<'a>(&'a self, case: &'a Case) -> impl Iterator<Item = &'a Arc<Rule>> {
         let rules = self.0.of(&case.principal).flat_map(|rules| rules.of(&case.resource)).flatten();
         rules.filter(|(actions, rule)| actions.contains(case.action) && rule.scope.takes_in(case)).map(|(_, rule)| rule)

@@ -1,8 +1,8 @@
-//! Cedar rules about secrets: the second source of a decision, beside ACL policies.
+//! Cedar rules for secrets: the second source of authorization decisions, alongside ACL policies.
 //!
-//! A rule says who may, or must not, do what with which secret, and under which circumstances. No I/O, no clock: all that
-//! decides stands in the [`Ask`]. A [`Document`] is read once into [`Compiled`]; a [`RuleSet`] is made of any number of
-//! these and the guards that ship with the program, and decides.
+//! A rule permits or forbids actions by principals on secrets, under conditions. The crate does no I/O and reads no
+//! clock: all inputs are in the [`RuleRequest`]. A [`Document`] is compiled once into a [`Compiled`]. A [`RuleSet`]
+//! combines any number of these with the built-in guards and makes decisions.
 
 mod ask;
 

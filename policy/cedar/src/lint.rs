@@ -1,4 +1,4 @@
-//! Rules that work, but hardly as they are meant.
+//! Warnings about rules that are valid but probably unintended.
 
 use cedar_policy::EntityUid;
 
@@ -6,10 +6,10 @@ use crate::Action;
 use crate::decision::Obligation;
 use crate::rule::{Rule, Side};
 
-/// Obligations that the server can meet.
+/// Obligations that the server can fulfil.
 const KNOWN: &[&str] = &["audit_full", "keys", "egress_only"];
 
-/// What is worth a look, in words.
+/// Returns the warning messages for a rule.
 pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
     let Some(policy) = rule.policy() else { return Vec::new() };
     let mut found = Vec::new();
@@ -17,7 +17,7 @@ pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
     let is_metadata = |action: &Action| matches!(action, Action::ReadMetadata | Action::List);
     if rule.forbids {
         if everywhere(&rule.scope.resource) && actions.clone().any(Action::is_about_rules) {
-            let text = "this does not apply to `policy_read`, `policy_write`, `policy_approve` and `policy_activate`: any rule can be taken back";
+            let text = "this does not apply to `policy_read`, `policy_write`, `policy_approve` and `policy_activate`: rules must remain editable";
             found.push(text.to_owned());
         }
     } else {
@@ -39,7 +39,9 @@ pub(crate) fn of(rule: &Rule, tenant: &str) -> Vec<String> {
         found.push(text);
     }
     let foreign = policy.entity_literals().into_iter().filter(|entity| !is_ours(entity, tenant));
-    found.extend(foreign.map(|entity| format!("`{entity}` names nothing here: names begin with `{tenant}|`")));
+    found.extend(
+        foreign.map(|entity| format!("`{entity}` matches nothing in this tenant: names begin with `{tenant}|`")),
+    );
     found
 }
 
@@ -54,7 +56,7 @@ fn can_be_met(obligation: &Obligation) -> bool {
     obligation.kind == "custom" && properties["vendor"] == "keyward" && KNOWN.contains(&name)
 }
 
-/// Names of entities begin with their tenant. A rule about another one never applies.
+/// Entity IDs begin with their tenant. A rule about another tenant's entity never applies.
 fn is_ours(entity: &EntityUid, tenant: &str) -> bool {
     let id = entity.id().unescaped();
     match entity.type_name().basename() {

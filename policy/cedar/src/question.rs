@@ -1,4 +1,5 @@
-//! Questions in JSON, as remote callers ask them. What does not fit the schema refuses; nothing is ignored.
+//! Authorization requests in JSON, from remote callers. Anything that does not match the schema is denied, never
+//! ignored.
 
 use std::net::IpAddr;
 
@@ -14,44 +15,44 @@ use crate::{Action, Attributes, Decision, Effect, Place, Principal, PrincipalKin
 /// "context":{"now":"2026-11-22T10:00:00Z","mfa":false,…}}`, the context with the members of the schema's `Ctx`.
 #[derive(Clone, Deserialize, Debug)]
 pub struct Question {
-    /// Who.
+    /// The principal.
     pub subject: Named,
-    /// To do what.
+    /// The requested action.
     pub action: Doing,
-    /// With what: `secret`, `folder`, `mount`, `policy_set` or `audit_log`.
+    /// The resource: `secret`, `folder`, `mount`, `policy_set` or `audit_log`.
     pub resource: Named,
-    /// Under which circumstances.
+    /// The request context.
     #[serde(default)]
     pub context: Map<String, Value>,
 }
 
-/// A subject or resource.
+/// A reference to a subject or resource.
 #[derive(Clone, Deserialize, Debug)]
 pub struct Named {
-    /// Its type.
+    /// The entity type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Its id within that.
+    /// The ID within that type.
     pub id: String,
 }
 
-/// An action.
+/// A reference to an action.
 #[derive(Clone, Deserialize, Debug)]
 pub struct Doing {
-    /// Its name in the schema.
+    /// The action's name in the schema.
     pub name: String,
 }
 
-/// Knows those that a question only names.
+/// Resolves the principals and secrets that a request refers to by name.
 pub trait Directory {
-    /// The principal of this name, if there is one.
+    /// Returns the principal with this name, if it exists.
     fn principal(&self, kind: PrincipalKind, name: &str) -> Option<Principal>;
-    /// What rules can ask of the secret at a place; [`Attributes::ABSENT`] where there is none.
+    /// Returns the attributes of the secret at a location, or [`Attributes::ABSENT`] if there is none.
     fn secret(&self, place: Place<'_>) -> Attributes;
 }
 
 impl RuleSet {
-    /// What the rules say to a question in JSON.
+    /// Decides a request given in JSON.
     pub fn decide_question(&self, question: &Question, directory: &dyn Directory) -> Decision {
         let case = self.case_of(question, directory);
         case.map_or_else(|_| Decision::without_rules(Effect::Schema), |case| self.judge(&case))
@@ -62,7 +63,7 @@ impl RuleSet {
         let kind = match &*subject.kind {
             "user" => PrincipalKind::User,
             "workload" => PrincipalKind::Workload,
-            other => return Err(format!("no principal is a `{other}`")),
+            other => return Err(format!("unknown principal type `{other}`")),
         };
         let principal = directory.principal(kind, &subject.id);
         let principal = principal.ok_or_else(|| format!("there is no {} `{}`", subject.kind, subject.id))?;
@@ -76,7 +77,7 @@ impl RuleSet {
             }
             "policy_set" => return Case::new(&self.home, &principal, action, Resource::PolicySet, context),
             "audit_log" => return Case::new(&self.home, &principal, action, Resource::AuditLog, context),
-            other => return Err(format!("no resource is a `{other}`")),
+            other => return Err(format!("unknown resource type `{other}`")),
         };
         let uri = SecretUri::parse(&resource.id, form).map_err(|error| error.to_string())?;
         let scheme = resource.id.split("://").next().unwrap_or_default();
@@ -86,13 +87,14 @@ impl RuleSet {
             return Case::new(&self.home, &principal, action, Resource::Secret(place, &known), context);
         }
         if (resource.kind == "mount") != place.path.is_empty() {
-            return Err(format!("`{}` is no {}", resource.id, resource.kind));
+            return Err(format!("`{}` is not a {}", resource.id, resource.kind));
         }
         Case::new(&self.home, &principal, action, Resource::Folder(place), context)
     }
 }
 
-/// The members of a context as Cedar has them, without those that are `null`. Whether they fit the schema is for Cedar to say.
+/// Converts context members to Cedar values, omitting those that are `null`. Cedar validates them against the schema
+/// later.
 pub(crate) fn members(context: &Map<String, Value>) -> Result<Vec<Attribute>, String> {
     let given = context.iter().filter(|(_, value)| !value.is_null());
     given
@@ -105,7 +107,9 @@ pub(crate) fn members(context: &Map<String, Value>) -> Result<Vec<Attribute>, St
                 }
                 _ => plain(value),
             };
-            value.map(|value| (name.clone(), value)).ok_or_else(|| format!("`{name}` has no value of its type"))
+            value
+                .map(|value| (name.clone(), value))
+                .ok_or_else(|| format!("`{name}` has an invalid value for its type"))
         })
         .collect()
 }

@@ -1,4 +1,4 @@
-//! One rule, ready to be asked: what its scope takes in, and Cedar's own form of it.
+//! A compiled rule: its scope and its Cedar policy.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::case::{Case, Name};
 use crate::decision::{Obligation, Terms};
 use crate::ground::{Actions, Ground};
 
-/// Ids that only shipped rules have.
+/// The ID prefix reserved for built-in rules.
 pub(crate) const GUARD: &str = "guard.";
 
 pub(crate) struct Rule {
@@ -20,18 +20,18 @@ pub(crate) struct Rule {
     pub(crate) scope: Scope,
     pub(crate) terms: Terms,
     pub(crate) obligations: Vec<Obligation>,
-    /// It alone, because Cedar answers for sets, and is silent about permits where another rule forbids.
+    /// A set with only this policy. Cedar evaluates sets, and does not report matching permits if another rule forbids.
     alone: PolicySet,
 }
 
-/// What a rule says to a question.
+/// The result of evaluating one rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    /// It does not apply.
+    /// The rule does not apply.
     Silent,
-    /// It applies.
+    /// The rule applies.
     Applies,
-    /// Its evaluation failed.
+    /// Evaluation failed.
     Failed,
 }
 
@@ -51,7 +51,7 @@ impl Rule {
         self.id.starts_with(GUARD)
     }
 
-    /// Cedar's form of it.
+    /// Returns the Cedar policy.
     pub(crate) fn policy(&self) -> Option<&Policy> {
         self.alone.policies().next()
     }
@@ -69,19 +69,19 @@ impl Rule {
     }
 }
 
-/// Whom, what and where a rule is about, before its conditions.
+/// The principals, actions and resources that a rule covers, before its conditions.
 pub(crate) struct Scope {
     pub(crate) principal: Side,
     pub(crate) actions: Actions,
     pub(crate) resource: Side,
 }
 
-/// One side of a scope. Both parts have to match where they are given.
+/// The principal or resource constraint of a scope. Each part that is set must match.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Side {
     pub(crate) kind: Option<EntityTypeName>,
     pub(crate) entity: Option<EntityUid>,
-    /// Only that entity, and not what is in it.
+    /// Match only the entity itself, not its descendants.
     pub(crate) exact: bool,
 }
 
@@ -114,19 +114,19 @@ impl Scope {
         }
     }
 
-    /// Whether the conditions are looked at.
+    /// Whether the scope matches the request, so that the conditions are evaluated.
     pub(crate) fn takes_in(&self, case: &Case) -> bool {
         self.actions.contains(case.action)
             && self.principal.matches(&case.principal)
             && self.resource.matches(&case.resource)
     }
 
-    /// Whether it is about the action and the resource, whoever asks.
+    /// Whether the scope matches the action and resource, ignoring the principal.
     pub(crate) fn is_about(&self, case: &Case) -> bool {
         self.actions.contains(case.action) && self.resource.matches(&case.resource)
     }
 
-    /// Whom it is about, in words: `group policy:ci`, `workload`, `anybody`. Names are those of `tenant`.
+    /// Describes the principals: `group policy:ci`, `any workload`, `anybody`. Names are relative to `tenant`.
     pub(crate) fn whom(&self, tenant: &str) -> String {
         let word = |kind: &EntityTypeName| kind.basename().to_lowercase();
         match (&self.principal.entity, &self.principal.kind) {

@@ -1,4 +1,4 @@
-//! All rules of a tenant, and what they decide.
+//! The rule set of a tenant, and its evaluation.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,28 +11,29 @@ use crate::index::Index;
 use crate::rule::{Rule, Verdict};
 use crate::{Ask, Attributes, Compiled, Decision, Effect, Fault};
 
-/// Guards that refuse in strict mode only.
+/// Guards that deny only in strict mode.
 const STRICT: &[&str] =
     &["guard.human_plaintext_needs_mfa", "guard.restricted_needs_binding", "guard.destroy_needs_ticket"];
 
-/// The guard that refuses a plain read where the rules are [silent](RuleSet::is_silent) and the reader is neither of another
-/// tenant nor disabled. A test holds it equal to the guards' text.
+/// Returns the guard that denies a plain read, if the rule set [has only default
+/// guards](RuleSet::has_only_default_guards) and the caller is neither disabled nor from another tenant. A test checks
+/// this against the guards' source.
 pub fn guards_met_by_plain_read(attributes: &Attributes) -> Option<&'static str> {
     attributes.egress_only.then_some("guard.egress_only")
 }
 
-/// The tenant whose rules and secrets these are.
+/// The tenant that owns the rules and secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Home {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: String,
-    /// Nobody may do anything there.
+    /// Whether the tenant is suspended, which denies all requests.
     pub suspended: bool,
-    /// Guards refuse that would otherwise only say that they would.
+    /// Whether to enforce the guards that otherwise only report that they would deny.
     pub strict: bool,
 }
 
-/// See the module. Making one costs a look at each rule's scope: the documents were read before.
+/// All rules of a tenant. Building one only indexes each rule's scope, since the documents are already compiled.
 pub struct RuleSet {
     pub(crate) home: Home,
     pub(crate) index: Index,
@@ -40,7 +41,7 @@ pub struct RuleSet {
 }
 
 impl RuleSet {
-    /// The rules of these documents and the shipped guards.
+    /// Builds a set from these documents and the built-in guards.
     pub fn new(home: Home, documents: &[Arc<Compiled>]) -> Self {
         let mut index = Index::default();
         let own = documents.iter().flat_map(|document| &document.rules);
@@ -49,14 +50,14 @@ impl RuleSet {
         Self { home, index, own }
     }
 
-    /// Which ids stand in more than one of the documents: for each the later document's name, and where.
+    /// Finds rule IDs used in more than one document. Returns the later document's name and the position of each.
     pub fn clashes(documents: &[Arc<Compiled>]) -> Vec<(String, Fault)> {
         let mut seen: HashMap<&str, &str> = HashMap::new();
         let mut clashes = Vec::new();
         for document in documents {
             for placed in &document.rules {
                 if let Some(first) = seen.insert(&placed.rule.id, &document.name) {
-                    let text = format!("`{}` is the name of a rule in the document `{first}`, too", placed.rule.id);
+                    let text = format!("`{}` is already the name of a rule in the document `{first}`", placed.rule.id);
                     let fault = Fault { line: placed.line, column: placed.column, text };
                     clashes.push((document.name.to_string(), fault));
                 }
@@ -65,18 +66,18 @@ impl RuleSet {
         clashes
     }
 
-    /// Whether only the shipped guards are in it.
+    /// Whether the set contains only the built-in guards.
     pub fn is_empty(&self) -> bool {
         self.own == 0
     }
 
-    /// Whether only guards can speak, and none of those that wait for strict mode. What a read of a secret can then meet
-    /// tells [`guards_met_by_plain_read`], without asking Cedar.
+    /// Whether only guards can apply, with strict mode off and the tenant not suspended. [`guard_denying_plain_read`]
+    /// then decides a read without evaluating Cedar.
     pub fn is_silent(&self) -> bool {
         self.is_empty() && !self.home.strict && !self.home.suspended
     }
 
-    /// What the rules say.
+    /// Decides a request.
     pub fn decide(&self, ask: &Ask<'_>) -> Decision {
         let case = Case::of(&self.home, ask, &Map::new());
         case.map_or_else(|_| Decision::without_rules(Effect::Schema), |case| self.judge(&case))
@@ -88,7 +89,7 @@ impl RuleSet {
         }
         let (mut permits, mut forbids, mut would_deny, mut errors) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for rule in self.index.candidates(case) {
-            // A wrong rule can always be taken back.
+            // Tenant rules cannot block rule management, so that a bad rule can always be removed.
             let harmless = case.action.is_about_rules() && !rule.is_guard();
             if harmless && rule.forbids {
                 continue;

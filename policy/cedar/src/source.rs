@@ -1,4 +1,4 @@
-//! A text with its lines and columns.
+//! Source text, with conversion of byte offsets to lines and columns.
 
 use std::cell::Cell;
 
@@ -7,7 +7,7 @@ use crate::Fault;
 /// A document's text without a byte order mark.
 pub(crate) struct Source<'a> {
     pub(crate) text: &'a str,
-    /// The place that was asked for last: the next one mostly follows it.
+    /// The last position computed. The next one usually follows it.
     last: Cell<(usize, u32, u32)>,
 }
 
@@ -16,7 +16,7 @@ impl<'a> Source<'a> {
         Self { text: text.strip_prefix('\u{feff}').unwrap_or(text), last: Cell::new((0, 1, 1)) }
     }
 
-    /// Line and column of a byte, both from 1, the column in characters.
+    /// Returns the line and column of a byte. Both start at 1, and the column counts characters.
     pub(crate) fn position(&self, byte: usize) -> (u32, u32) {
         let known = self.last.get();
         let (from, mut line, mut column) = if known.0 <= byte { known } else { (0, 1, 1) };
@@ -32,7 +32,7 @@ impl<'a> Source<'a> {
         Fault { line, column, text: text.into() }
     }
 
-    /// A fault of the grammar. Names the cause where word processors put characters in the place of others.
+    /// Builds a syntax error. Names the cause if it is a character substituted by a word processor.
     pub(crate) fn misspelt(&self, byte: usize, text: String) -> Fault {
         let cause = match self.text.get(byte..).and_then(|rest| rest.chars().next()) {
             Some(quote @ ('“' | '”' | '„' | '‟')) => Some(format!("`{quote}` is a curly quote: write `\"`")),
@@ -47,16 +47,16 @@ impl<'a> Source<'a> {
     }
 }
 
-/// One policy of a Cedar text, up to and with its semicolon.
+/// One policy of a Cedar text, including its semicolon.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Statement<'a> {
     pub(crate) start: usize,
     pub(crate) text: &'a str,
-    /// How deep brackets and `if`s stand in one another at most.
+    /// The maximum nesting depth of brackets and `if`s.
     pub(crate) depth: usize,
 }
 
-/// Cuts a Cedar text into its policies. Comments between them belong to none.
+/// Splits a Cedar text into its policies, dropping the comments between them.
 pub(crate) fn statements(text: &str) -> Vec<Statement<'_>> {
     let bytes = text.as_bytes();
     let (mut found, mut at) = (Vec::new(), 0);

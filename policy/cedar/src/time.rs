@@ -1,4 +1,4 @@
-//! Whether a decision can change with the time alone, so that it must not be cached.
+//! Detects decisions that depend on the current time and therefore must not be cached.
 
 use cedar_policy::pst::{Clause, Expr, Var};
 use serde_json::Map;
@@ -11,7 +11,7 @@ impl RuleSet {
     /// Whether a rule for this principal, action and resource may read `context.now`. True where that cannot be determined.
     pub fn depends_on_time(&self, ask: &Ask<'_>) -> bool {
         let Ok(case) = Case::of(&self.home, ask, &Map::new()) else { return true };
-        // No guard reads the time, as a test shows.
+        // No guard reads the time, as a test checks.
         self.index.candidates(&case).any(|rule| !rule.is_guard() && reads_time(rule))
     }
 }
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_read_the_time_is_found() {
+    fn detects_every_form_of_time_access() {
         for (clauses, expected) in [
             (format!("when {{ {LATE} }}"), true),
             (format!("when {{ context.mfa }} unless {{ context.version_pinned || {LATE} }}"), true),

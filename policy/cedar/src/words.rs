@@ -1,13 +1,14 @@
-//! Conditions in words: `context has purpose && context.purpose == "charge"` is "the purpose `charge`".
+//! Describes conditions in English: `context has purpose && context.purpose == "charge"` is "the purpose `charge`".
 
 use cedar_policy::pst::{BinaryOp, Expr, Literal, UnaryOp, Var};
 
-/// What an expression asks for. The forms that JSON policies are compiled to have words; any other is shown as it is.
+/// Describes the requirement of an expression. Forms that JSON policies compile to are put in English; others are shown
+/// as Cedar.
 pub(crate) fn wants(expr: &Expr) -> String {
     say(expr).unwrap_or_else(|| format!("`{expr}`"))
 }
 
-/// The parts that all have to hold.
+/// Splits a conjunction into its operands.
 pub(crate) fn parts(expr: &Expr) -> Vec<&Expr> {
     match expr {
         Expr::BinaryOp { op: BinaryOp::And, left, right } => [parts(left), parts(right)].concat(),
@@ -15,7 +16,7 @@ pub(crate) fn parts(expr: &Expr) -> Vec<&Expr> {
     }
 }
 
-/// The attributes that an expression looks at, such as `context.ticket.verified`.
+/// Returns the attributes that an expression reads, such as `context.ticket.verified`.
 pub(crate) fn attributes(expr: &Expr) -> Vec<String> {
     let of = |expr: &Expr| match expr {
         Expr::GetAttr { .. } => path(expr).map(|path| vec![path]),
@@ -60,7 +61,7 @@ fn say(expr: &Expr) -> Option<String> {
             Some(format!("a source in {}", ranges?.join(" or ")))
         }
         Expr::BinaryOp { op, left, right } => compared(&path(left)?, *op, &literal(right)?),
-        // `>=` as Cedar keeps it.
+        // Cedar represents `a >= b` as `!(a < b)`.
         Expr::UnaryOp { op: UnaryOp::Not, expr } => match &**expr {
             Expr::BinaryOp { op: BinaryOp::Less, left, right } => {
                 compared(&path(left)?, BinaryOp::GreaterEq, &literal(right)?)
@@ -73,7 +74,7 @@ fn say(expr: &Expr) -> Option<String> {
 
 fn compared(path: &str, op: BinaryOp, value: &str) -> Option<String> {
     Some(match (path, op) {
-        ("context.mfa_age_s", BinaryOp::LessEq) => format!("a second factor of the last {value} seconds"),
+        ("context.mfa_age_s", BinaryOp::LessEq) => format!("a second factor within the last {value} seconds"),
         ("context.now", BinaryOp::GreaterEq) => format!("a time from {value} on"),
         ("context.now", BinaryOp::Less) => format!("a time before {value}"),
         ("context.now.toTime()", BinaryOp::GreaterEq) => format!("a time of day from {} UTC on", clock(value)?),
@@ -86,7 +87,7 @@ fn compared(path: &str, op: BinaryOp, value: &str) -> Option<String> {
     })
 }
 
-/// `8h30m` as `08:30`
+/// Formats `8h30m` as `08:30`.
 fn clock(duration: &str) -> Option<String> {
     let (hours, minutes) = duration.split_once('h').unwrap_or(("0", duration));
     let minutes = minutes.strip_suffix('m').unwrap_or(if minutes.is_empty() { "0" } else { minutes });
@@ -136,7 +137,7 @@ fn path(expr: &Expr) -> Option<String> {
     }
 }
 
-/// A value as people write it, also within `ip("…")` and the like.
+/// Returns a literal's text, unwrapping `ip("…")` and similar calls.
 fn literal(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Literal(Literal::String(text)) => Some(text.to_string()),

@@ -1,4 +1,4 @@
-//! The decision on one request.
+//! ACL evaluation of one request.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use crate::filter::KeysFilter;
 use crate::parameters::{self, Parameters};
 use crate::sudo::needs_sudo;
 
-/// A request as far as rights are concerned.
+/// The parts of a request that ACL policies evaluate.
 #[derive(Clone, Copy)]
 pub struct Ask<'a> {
-    /// What it wants to do.
+    /// The requested operation.
     pub operation: Operation,
-    /// The decoded path, `/v1/` taken off; that of a listing ends in `/`.
+    /// The decoded path without `/v1/`. The path of a list request ends in `/`.
     pub path: &'a str,
     /// Fields of the body, or of the query for operations without one. `None` for no parameters.
     pub parameters: Option<&'a dyn Parameters>,
-    /// For how long the answer is to be wrapped, if it is.
+    /// The response wrapping TTL, if wrapping is requested.
     pub wrap_ttl: Option<Duration>,
 }
 
@@ -29,19 +29,19 @@ impl fmt::Debug for Ask<'_> {
     }
 }
 
-/// The answer to an [`Ask`].
+/// The decision on an [`AclRequest`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Verdict<'a> {
-    /// Whether the request may go on; that a root-protected path needs `sudo` is taken into account.
+    /// Whether the request is allowed, including the `sudo` check for root-protected paths.
     pub allowed: bool,
-    /// Whether a policy says `deny` here: no other source of decisions can permit it then. Without it a refusal only means that
-    /// no policy permits.
+    /// Whether a policy explicitly denies the path, in which case no other source can permit it. If false, a rejection
+    /// only means that no policy allows the request.
     pub denied: bool,
-    /// Whether the caller has `sudo` on the path, for operations that ask for more when it has.
+    /// Whether the caller has `sudo` on the path, for operations that behave differently with it.
     pub sudo: bool,
-    /// For a listing: its page length in entries, to be used in place of what the request asked for.
+    /// For a list request: the page size in entries, which overrides the requested one.
     pub pagination_limit: Option<u64>,
-    /// For a listing: the filter that its keys must pass ([`Acl::shows`]).
+    /// For a list request: the filter that its keys must pass ([`Acl::is_key_visible`]).
     pub keys_filter: Option<&'a KeysFilter>,
 }
 
@@ -50,7 +50,7 @@ impl Verdict<'_> {
 
     /// Allows only what both verdicts allow.
     fn stricter(self, other: Self) -> Self {
-        // A verdict carries one filter, so a listing that would need two is refused.
+        // A verdict carries one filter, so a listing that would need two is denied.
         let filters_agree = self.keys_filter.zip(other.keys_filter).is_none_or(|(one, other)| one == other);
         Self {
             allowed: self.allowed && other.allowed && filters_agree,
@@ -63,7 +63,7 @@ impl Verdict<'_> {
 }
 
 impl Acl {
-    /// Decides `ask`. Allocates nothing unless the rule has conditions on parameters.
+    /// Decides a request. Does not allocate unless the rule has parameter constraints.
     pub fn decide(&self, ask: &Ask<'_>) -> Verdict<'_> {
         let verdict = self.decide_by_entry(ask);
         match &self.restricted {
@@ -88,7 +88,7 @@ impl Acl {
         {
             return verdict;
         }
-        // Help shows no data: conditions on parameters and wrapping are for the request itself.
+        // Help returns no data, so parameter and wrapping constraints do not apply to it.
         if let Some(limits) = entry.limits.as_ref().filter(|_| ask.operation != Operation::Help) {
             if !limits.permit_wrapping(ask.wrap_ttl) {
                 return verdict;
@@ -108,15 +108,16 @@ impl Acl {
         verdict
     }
 
-    /// Whether the deciding rule lists the parameter `name` and refuses this value of it. A list that only lacks the name does
-    /// not count.
+    /// Whether the deciding rule lists the parameter `name` and rejects this value. A list that merely omits the name
+    /// does not count.
     pub fn refuses_parameter(&self, operation: Operation, path: &str, name: &str, value: &serde_json::Value) -> bool {
         let limits = self.entry(path.trim_start_matches('/'), operation).and_then(|entry| entry.limits.as_ref());
         limits.is_some_and(|limits| parameters::refuses(limits, name, value))
     }
 
-    /// Whether `key`, found when listing `path` (with its trailing slash), passes `filter`: the caller may read the path that
-    /// the filter makes of them, or list it if the key is a folder. Bounds on wrapping and required parameters count there.
+    /// Whether `key`, found when listing `path` (with its trailing slash), passes `filter`. It does if the caller may
+    /// read the path that the filter renders, or list it if the key is a folder. Wrapping limits and required
+    /// parameters apply to that check.
     pub fn shows(&self, filter: &KeysFilter, path: &str, key: &str) -> bool {
         let operation = if key.ends_with('/') { Operation::List } else { Operation::Read };
         self.decide(&Ask { operation, path: &filter.target(path, key), parameters: None, wrap_ttl: None }).allowed

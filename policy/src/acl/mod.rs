@@ -1,7 +1,7 @@
-//! Several policies compiled into one table, and what it answers.
+//! ACLs: several policies compiled into one lookup table.
 //!
-//! Exactly one rule decides a request. An exact rule comes first; then, of all patterns that match, the most specific (see
-//! `plus` for the order). Rules are merged only where their patterns are the same text.
+//! Exactly one rule decides a request. An exact rule takes precedence, then the most specific matching pattern (see
+//! `plus` for the order). Rules are merged only if their patterns have the same text.
 
 mod plus;
 
@@ -27,12 +27,12 @@ use crate::tree::Tree;
 use plus::PlusRule;
 use templated::Effect;
 
-/// The compiled rights of one set of policies. Cheap to ask, made once per set and kept until a policy changes, or one or a
-/// rule of it expires ([`Acl::is_good`]).
+/// The compiled form of a set of policies. Cheap to query. It is built once per set and cached until a policy changes,
+/// or a policy or rule expires ([`Acl::is_valid_at`]).
 #[derive(Debug)]
 pub struct Acl {
     root: bool,
-    /// A policy in it cannot be read: what it denies is not known, so everything is denied.
+    /// One of the policies cannot be parsed. Its denials are unknown, so everything is denied.
     unreadable: bool,
     tree: Tree,
     /// Patterns with `+` segments, the most specific first.
@@ -44,7 +44,7 @@ pub struct Acl {
     good_until: Option<Timestamp>,
 }
 
-/// What holds for one pattern.
+/// The merged rules for one pattern.
 #[derive(Debug)]
 struct Entry {
     pattern: Pattern,
@@ -58,7 +58,7 @@ struct Entry {
 enum Pattern {
     /// The whole path.
     Exact(String),
-    /// The beginning of a path; the `*` is not part of it.
+    /// A path prefix, without the `*`.
     Prefix(String),
     /// A pattern with whole `+` segments, a `*` at its end included. Only the wildcards that are also in `masked` count.
     Plus { text: String, masked: String },
@@ -81,7 +81,7 @@ impl Pattern {
         }
     }
 
-    /// As a policy writes it.
+    /// Returns the pattern as written in a policy.
     fn text(&self) -> String {
         match self {
             Self::Exact(path) | Self::Plus { text: path, .. } => path.clone(),
@@ -91,14 +91,14 @@ impl Pattern {
 }
 
 impl Acl {
-    /// The rights of `root`: everything.
+    /// Returns the ACL of `root`, which allows everything.
     pub fn root() -> Self {
         Self { root: true, ..Self::new(&[], Timestamp(0), &Subject::default()) }
     }
 
-    /// Compiles `policies` as they stand at `now` for the caller `subject`. Policies and rules that have expired, and templated
-    /// rules that `subject` has no value for, count as absent; one that is unreadable takes all rights. `root` is not a
-    /// policy with rules: use [`Acl::root`].
+    /// Compiles `policies` at time `now` for the caller `subject`. Expired policies and rules are ignored, as are
+    /// templated rules for which `subject` has no value. An unreadable policy denies everything. `root` is not a policy
+    /// with rules: use [`Acl::root`].
     pub fn new(policies: &[Arc<Policy>], now: Timestamp, subject: &Subject) -> Self {
         let policies = || policies.iter().filter(|policy| !policy.is_expired(now));
         let good_until = policies().filter_map(|policy| policy.next_expiry(now)).min();
@@ -141,13 +141,13 @@ impl Acl {
         acl
     }
 
-    /// Whether these are the rights of `root`.
+    /// Whether this is the ACL of `root`.
     pub fn is_root(&self) -> bool {
         self.root
     }
 
-    /// Whether this table is right at `now`: no policy and no rule in it has expired since it was made. Of a time before
-    /// that it says nothing, since it leaves out what had expired: a clock may go back.
+    /// Whether this ACL is valid at `now`: no policy or rule in it has expired since it was built. It is not valid
+    /// before its build time, because it omits what had expired by then and the clock can go backwards.
     pub fn is_good(&self, now: Timestamp) -> bool {
         self.made <= now && self.good_until.is_none_or(|until| now < until)
     }

@@ -1,11 +1,11 @@
-//! Patterns with `+` segments, and the order of patterns by how specific they are.
+//! Patterns with `+` segments, and the ordering of patterns by specificity.
 
 use std::cmp::Reverse;
 
-/// How specific a pattern is; of two that match, the greater decides. Compared field by field.
+/// The specificity of a pattern, compared field by field. Of two matching patterns, the greater decides.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Rank<'a> {
-    /// Where the first wildcard stands, in bytes: later is more specific.
+    /// The byte offset of the first wildcard: later is more specific.
     first_wildcard: usize,
     /// Not ending in `*` is more specific.
     whole: bool,
@@ -13,7 +13,7 @@ pub(super) struct Rank<'a> {
     plus_segments: Reverse<usize>,
     /// Longer is more specific; a `*` at the end does not count.
     length: usize,
-    /// The last resort, so that the order is total.
+    /// The tie-breaker that makes the order total.
     text: &'a str,
     /// Of two patterns with the same text, the one with literal template values decides: it denies or restricts.
     has_literals: bool,
@@ -48,14 +48,14 @@ pub(super) struct PlusRule {
 }
 
 impl PlusRule {
-    /// Compiles `pattern` for the entry it leads to. Only the wildcards that are also in `masked` count.
+    /// Compiles `pattern`, which maps to `entry`. Only the wildcards that are also in `masked` count.
     pub(super) fn new(pattern: &str, masked: &str, entry: u32) -> Self {
         let mask = masked.strip_suffix('*').unwrap_or(masked);
         let text = pattern.get(..mask.len()).unwrap_or(pattern);
         let segments = text.split('/').zip(mask.split('/')).enumerate();
         Self {
             whole: text.len() == pattern.len(),
-            // WHY: of a literal `+` inside a word, too, if that comes first: OpenBao looks for the character
+            // A literal `+` inside a segment also counts if it comes first, because OpenBao searches for the character.
             first_wildcard: masked.find('+').unwrap_or(masked.len()),
             plus_segments: mask.split('/').filter(|segment| *segment == "+").count(),
             literal_segments: segments
@@ -88,8 +88,8 @@ impl PlusRule {
         self.text.split('/').enumerate().map(|(at, part)| (part, part == "+" && !self.literal_segments.contains(&at)))
     }
 
-    /// Whether `path` matches: segment by segment, `+` for any one segment (an empty one, too). With a `*` at the end the
-    /// last part of the pattern is the beginning of its segment, and anything may follow.
+    /// Whether `path` matches segment by segment, with `+` matching any one segment, even an empty one. With a trailing
+    /// `*`, the last part of the pattern is a prefix of its segment and anything may follow.
     pub(super) fn matches(&self, path: &str) -> bool {
         let head = self.text.as_bytes().get(..self.first_wildcard).unwrap_or_default();
         if !path.as_bytes().starts_with(head) {
@@ -118,7 +118,7 @@ impl PlusRule {
             }
             return last && !self.whole && segment.starts_with(part);
         }
-        // `secret/+` reaches below `secret/`, `+` alone is the bare name and counts as such
+        // `secret/+` matches below `secret/`. `+` alone matches the bare folder name, which also counts.
         true
     }
 }

@@ -1,4 +1,4 @@
-//! The decision written a second time, slowly and straight from the description, to hold the fast one against.
+//! A slow reference implementation written directly from the specification, used to test the fast one.
 
 use std::cmp::Ordering;
 
@@ -30,7 +30,7 @@ fn has_plus(pattern: &str) -> bool {
     pattern.split('/').any(|part| part == "+")
 }
 
-/// Which of two patterns is more specific, in the five steps of the description.
+/// Compares two patterns by specificity, in the five steps of the specification.
 fn compare(a: &str, b: &str) -> Ordering {
     let first = |p: &str| p.find('+').filter(|_| has_plus(p)).unwrap_or(p.trim_end_matches('*').len());
     let open = |p: &str| p.ends_with('*');
@@ -56,14 +56,14 @@ fn pattern() -> impl Strategy<Value = String> {
     let part = prop_oneof![4 => "[ab]{0,2}", 2 => Just("+".to_owned())];
     (prop::collection::vec(part, 1..5), any::<bool>())
         .prop_map(|(parts, open)| format!("{}{}", parts.join("/"), if open { "*" } else { "" }))
-        .prop_filter("`+*` is refused, a leading slash is taken off", |p| !p.contains("+*") && !p.starts_with('/'))
+        .prop_filter("`+*` is rejected, and a leading slash is stripped", |p| !p.contains("+*") && !p.starts_with('/'))
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn the_same_rule_decides(
+    fn selects_same_rule_as_reference(
         patterns in prop::collection::hash_set(pattern(), 0..12),
         path in "[ab]{0,2}(/[ab]{0,2}){0,4}",
         operation in prop::sample::select(&[Operation::Read, Operation::List][..]),
@@ -78,7 +78,7 @@ proptest! {
 
     /// A rejected value is literal text in a rule that denies or restricts, and grants nothing.
     #[test]
-    fn rejected_template_values_only_take_away(
+    fn rejected_template_values_only_restrict(
         rules in prop::collection::vec((templated_pattern(), prop::sample::select(&["read", "list", "deny"][..])), 0..8),
         value in "[a+*/]{0,2}[+*/]a?",
         path in "[abT](/[abT]){0,3}",
@@ -107,7 +107,8 @@ proptest! {
     }
 }
 
-/// A pattern in which `T` stands for a template. It has at most one `+`, so that no rank depends on the spelling of a value.
+/// A pattern in which `T` represents a template. It has at most one `+`, so that no rank depends on the spelling of a
+/// value.
 fn templated_pattern() -> impl Strategy<Value = String> {
     (prop::collection::vec("[abT+]", 1..4), prop::sample::select(&["", "/*"][..]))
         .prop_map(|(parts, end)| format!("{}{end}", parts.join("/")))

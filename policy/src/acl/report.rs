@@ -1,4 +1,4 @@
-//! What a table says about itself: capabilities on a path, the rule that decides there, reach into a mount, all rules.
+//! ACL introspection: capabilities on a path, the deciding rule, access to a mount, and the full rule listing.
 
 use serde_json::{Map, Value, json};
 
@@ -8,17 +8,17 @@ use crate::rule::{Limits, Rule};
 use crate::sudo::needs_sudo;
 use crate::text::{parse, quote};
 
-/// The rule that decides about an operation on a path.
+/// The rule that decides an operation on a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Deciding {
-    /// Its path pattern. Templates in it are filled in.
+    /// The path pattern, with templates rendered.
     pub path: String,
-    /// Whether it has the capability. Its conditions may not hold all the same.
+    /// Whether the rule has the capability. Its constraints may still reject the request.
     pub grants: bool,
 }
 
 impl Acl {
-    /// The rule that decides about `operation` on `path`. `None` if there is none; root has no rules, either.
+    /// Returns the rule that decides `operation` on `path`, or `None` if there is none. Root has no rules.
     pub fn deciding(&self, operation: Operation, path: &str) -> Option<Deciding> {
         let path = path.trim_start_matches('/');
         let mut entry = self.entry(path, operation)?;
@@ -28,8 +28,8 @@ impl Acl {
         Some(Deciding { path: entry.pattern.text(), grants: entry.capabilities.allows(operation) })
     }
 
-    /// The line of a policy with which `ask` would be permitted. `None` if it is, or if no line more can permit it: the rule for
-    /// this very path says `deny`, or has conditions that do not hold.
+    /// Returns a policy line that would allow the request. Returns `None` if it is already allowed, or if no added line
+    /// can allow it because the rule for this exact path denies or has unmet constraints.
     pub fn missing(&self, ask: &Ask<'_>) -> Option<String> {
         let path = ask.path.trim_start_matches('/');
         let entries = self.entry(path, ask.operation).into_iter().chain(self.restriction(path, ask.operation));
@@ -41,15 +41,15 @@ impl Acl {
         let sudo = if needs_sudo(path) { ", \"sudo\"" } else { "" };
         let capability = ask.operation.capability()?;
         let line = format!("path {} {{ capabilities = [\"{capability}\"{sudo}] }}", quote(path));
-        // A name may look like a pattern, or be no text of a policy.
+        // The path may look like a pattern, or may not be valid in a policy.
         let read = parse(&line).ok()?;
         let is_exact =
             |rule: &Rule| !rule.path.contains("{{") && Pattern::of(&rule.path) == Pattern::Exact(path.into());
         read.rules.iter().all(is_exact).then_some(line)
     }
 
-    /// The capabilities on `path` in alphabetical order: `["root"]` for root, `["deny"]` if there are none. The path is
-    /// judged as for a listing: one that ends in `/` falls back to the rule without it.
+    /// Returns the capabilities on `path` in alphabetical order: `["root"]` for root, `["deny"]` if there are none. As
+    /// for a list request, a path that ends in `/` falls back to the rule without the slash.
     pub fn capabilities(&self, path: &str) -> Vec<&'static str> {
         if self.root {
             return vec!["root"];
@@ -65,8 +65,8 @@ impl Acl {
         self.restricted.as_ref()?.entry(path, operation)
     }
 
-    /// Whether anything is granted somewhere under the mount at `mount` (with its trailing slash): on the mount itself, with
-    /// or without that slash, or by a rule for some path below it, even if another rule takes that away again.
+    /// Whether anything is granted under `mount` (with its trailing slash): on the mount itself, with or without that
+    /// slash, or by a rule for a path below it, even if another rule overrides that one.
     pub fn has_access_under(&self, mount: &str) -> bool {
         if self.root || self.entry(mount, Operation::List).is_some_and(grants) {
             return true;
@@ -82,8 +82,8 @@ impl Acl {
                 .any(|rule| rule.reaches_below(mount) && self.entries.get(rule.entry() as usize).is_some_and(grants))
     }
 
-    /// All rules in the shape of `sys/internal/ui/resultant-acl`: the exact ones and the prefix ones by path, with their
-    /// conditions. Patterns with `+` have no place in that shape.
+    /// Returns all exact and prefix rules with their constraints, in the format of `sys/internal/ui/resultant-acl`.
+    /// That format cannot represent patterns with `+`.
     pub fn resultant(&self) -> Map<String, Value> {
         let mut out = Map::new();
         out.insert("root".to_owned(), self.root.into());

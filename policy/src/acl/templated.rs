@@ -16,9 +16,9 @@ use crate::template::{self, Rendered, Subject};
 pub struct SkippedRule<'a> {
     /// The rule's path as written.
     pub path: &'a str,
-    /// The template that is at fault, without its braces.
+    /// The template that caused the skip, without its braces.
     pub template: &'a str,
-    /// The fault.
+    /// The reason for the skip.
     pub cause: SkipCause,
 }
 
@@ -73,8 +73,9 @@ pub(super) enum Effect {
     RestrictOnly,
 }
 
-/// The patterns of `rule` for this caller. `any_wildcards` says whether any policy of the caller allows wildcards in values:
-/// the same value may then widen a rule of that policy, and a rule that restricts it has to reach as far.
+/// Returns the patterns of `rule` for this caller. `any_wildcards` is true if any of the caller's policies allows
+/// wildcards in values: the same value may then widen a rule of that policy, and a rule that restricts it must cover
+/// the same paths.
 pub(super) fn patterns(policy: &Policy, rule: &Rule, subject: &Subject, any_wildcards: bool) -> Vec<(Pattern, Effect)> {
     if !rule.path.contains("{{") {
         return vec![(Pattern::of(&rule.path), Effect::Full)];

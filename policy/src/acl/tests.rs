@@ -44,7 +44,7 @@ const WRITES: [Operation; 7] = [
 ];
 
 #[test]
-fn each_operation_asks_for_its_capability() {
+fn each_operation_requires_its_capability() {
     let acl = acl(&[r#"
         path "k/create" { capabilities = ["create"] }
         path "k/read" { capabilities = ["read"] }
@@ -75,7 +75,7 @@ fn each_operation_asks_for_its_capability() {
 }
 
 #[test]
-fn old_words() {
+fn legacy_policy_field_maps_to_capabilities() {
     let acl = acl(&[r#"
         path "r" { policy = "read" }
         path "w" { policy = "write" }
@@ -91,7 +91,7 @@ fn old_words() {
 }
 
 #[test]
-fn deny_wins_on_one_path_and_a_more_exact_rule_escapes_it() {
+fn deny_wins_on_same_pattern_but_not_over_more_specific_rule() {
     let allow = r#"path "kv/*" { capabilities = ["read", "update"] } path "kv/b" { capabilities = ["read"] }"#;
     let deny = r#"path "kv/*" { capabilities = ["deny"] }"#;
     for order in [[allow, deny], [deny, allow]] {
@@ -106,7 +106,7 @@ fn deny_wins_on_one_path_and_a_more_exact_rule_escapes_it() {
 }
 
 #[test]
-fn rules_for_one_path_add_up() {
+fn rules_for_same_path_are_merged() {
     let acl = acl(&[
         r#"path "k" { capabilities = ["read"] } path "k" { capabilities = ["list"] }"#,
         r#"path "/k" { capabilities = ["update"] }"#,
@@ -144,7 +144,7 @@ fn a_longer_prefix_replaces_a_shorter_one() {
 }
 
 #[test]
-fn plus_stands_for_one_segment() {
+fn plus_matches_one_segment() {
     let acl = acl(&[r#"
         path "kv/+/config" { capabilities = ["read"] }
         path "kv/prod/*" { capabilities = ["update"] }
@@ -196,8 +196,8 @@ fn plus_at_the_ends_and_with_a_star() {
 }
 
 #[test]
-fn the_order_of_patterns_field_by_field() {
-    // each line: the pattern that wins, one that loses against it, a path that both match
+fn most_specific_pattern_wins() {
+    // Each row: the winning pattern, the losing pattern, and a path that both match.
     for (winner, loser, path) in [
         ("a/b*", "a/+", "a/bc"),
         ("a/b/+/d", "a/+/c/d", "a/b/c/d"),
@@ -235,7 +235,7 @@ fn listings_fall_back_to_the_path_without_its_slash() {
         assert!(!allowed(&acl, Operation::Scan, path));
     }
     assert!(!allowed(&acl(&[&text("m/box")]), Operation::Read, "m/box/"));
-    // the rule with the slash is asked first, then exact before pattern
+    // The exact rule with the slash is tried first, then exact rules before patterns.
     let acl = acl(&[r#"
         path "m/box" { capabilities = ["list"] }
         path "m/box/" { capabilities = ["deny"] }
@@ -335,7 +335,7 @@ fn wrapping_bounds() {
 }
 
 #[test]
-fn pages_and_key_filters_of_listings() {
+fn listings_apply_pagination_limit_and_key_filter() {
     let acl = acl(&[
         r#"path "m/*" { capabilities = ["list", "scan", "read"] pagination_limit = 50
              list_scan_response_keys_filter_path = "{{ .path | replace \"m/\" \"d/\" }}{{ .key }}" }
@@ -389,7 +389,7 @@ fn an_expired_policy_counts_as_absent() {
 }
 
 #[test]
-fn templates_make_one_folder_a_caller() {
+fn templates_give_each_caller_own_folder() {
     let text = r#"
         path "kv/{{identity.entity.aliases.up_1.name}}/*" { capabilities = ["create", "read", "update"] }
         path "/kv/id/{{ identity.entity.id }}" { capabilities = ["read"] }
@@ -419,7 +419,7 @@ fn templates_make_one_folder_a_caller() {
 }
 
 #[test]
-fn the_default_policy() {
+fn default_policy_grants_expected_capabilities() {
     let acl = acl(&[DEFAULT_POLICY]);
     for (path, words) in [
         ("auth/token/lookup-self", vec!["read"]),
@@ -446,7 +446,7 @@ fn the_default_policy() {
 }
 
 #[test]
-fn root_may_everything() {
+fn root_allows_everything() {
     let acl = Acl::root();
     for operation in WRITES {
         let verdict = acl.decide(&ask(operation, "sys/raw/x"));
@@ -458,7 +458,7 @@ fn root_may_everything() {
 }
 
 #[test]
-fn reach_into_a_mount() {
+fn detects_access_under_mount() {
     for (rule, mount, expected) in [
         ("secret/data/x", "secret/", true),
         ("secret/*", "secret/", true),
@@ -487,7 +487,7 @@ fn reach_into_a_mount() {
 }
 
 #[test]
-fn the_resulting_rules() {
+fn resultant_acl_lists_exact_and_prefix_rules() {
     let acl = acl(&[r#"
         path "k/a" { capabilities = ["read"] }
         path "k/t/*" { capabilities = ["list", "create"] min_wrapping_ttl = "1m" max_wrapping_ttl = "90.5s"
@@ -507,18 +507,18 @@ fn the_resulting_rules() {
 }
 
 #[test]
-fn a_table_is_good_from_its_making_to_the_next_end() {
+fn acl_is_valid_from_build_time_until_next_expiry() {
     let at = |seconds: i64| Timestamp(0).plus_seconds(seconds);
     let policy = |ends: i64| Arc::new(Policy { expires: Some(at(ends)), ..Policy::default() });
     let acl = Acl::new(&[policy(100), policy(200)], at(150), &Subject::default());
     assert!(acl.is_good(at(150)) && acl.is_good(at(199)));
-    assert!(!acl.is_good(at(200)), "what has ended is not in force");
-    assert!(!acl.is_good(at(149)), "what it took for ended may be in force");
+    assert!(!acl.is_good(at(200)), "a policy in the ACL has expired");
+    assert!(!acl.is_good(at(149)), "a policy omitted as expired may still apply");
     assert!(Acl::root().is_good(at(0)));
 }
 
 #[test]
-fn a_policy_that_cannot_be_read_takes_all_rights_until_it_ends() {
+fn unreadable_policy_denies_everything_until_it_expires() {
     let end = Timestamp(0).plus_seconds(100);
     let plain = Arc::new(parse(r#"path "a" { capabilities = ["read"] }"#).unwrap());
     let unreadable = Arc::new(Policy { unreadable: true, expires: Some(end), ..Policy::default() });
@@ -528,7 +528,7 @@ fn a_policy_that_cannot_be_read_takes_all_rights_until_it_ends() {
 }
 
 #[test]
-fn the_rule_that_decides_and_the_line_that_is_missing() {
+fn reports_deciding_rule_and_missing_rule() {
     const RULES: &str = r#"
         path "k/*" { capabilities = ["read"] }
         path "k/no/*" { capabilities = ["deny"] }
@@ -573,7 +573,7 @@ fn named(name: &str) -> Subject {
     Subject { entity: Some(Entity { name: name.into(), ..Entity::default() }), groups: Vec::new() }
 }
 
-/// A policy in which `NAME` stands for the template of the entity's name.
+/// Parses a policy in which `NAME` is replaced by the entity name template.
 fn templated(text: &str) -> Policy {
     parse(&text.replace("NAME", "{{identity.entity.name}}")).unwrap()
 }
@@ -600,7 +600,7 @@ fn a_templated_deny_wins_over_the_rule_it_was_written_against() {
 }
 
 #[test]
-fn a_deny_reaches_as_far_as_a_wildcard_value_that_another_policy_allows() {
+fn deny_covers_wildcard_value_allowed_by_another_policy() {
     let allow =
         Policy { allow_wildcards_in_templates: true, ..templated(r#"path "k/NAME/*" { capabilities = ["read"] }"#) };
     let deny = templated(r#"path "k/NAME/prod" { capabilities = ["deny"] }"#);
@@ -627,7 +627,7 @@ fn a_rule_with_a_rejected_value_keeps_its_restrictions() {
 }
 
 #[test]
-fn skipped_rules_name_their_cause() {
+fn skipped_rules_report_cause() {
     let strict =
         templated(r#"path "k/NAME/*" { capabilities = ["list"] } path "k/NAME/x" { capabilities = ["deny"] }"#);
     let lenient = Policy { allow_slashes_in_templates: true, allow_wildcards_in_templates: true, ..strict.clone() };

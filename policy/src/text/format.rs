@@ -1,15 +1,15 @@
-//! A policy in the layout that everybody knows. Blanks, line ends and commas change, and nothing else: words and comments
-//! stay as they are written, in their order.
+//! Formats a policy in the standard HCL layout. Only whitespace and commas change: tokens and comments keep their text
+//! and order.
 
 use super::PolicyError;
 use super::scan::{Kind, Scanner, Token};
 
 const INDENT: &str = "  ";
 
-/// Lays out a policy and keeps its meaning. One that is JSON stays as it is.
+/// Formats a policy without changing its meaning. JSON is returned unchanged.
 ///
 /// # Errors
-/// The text is no policy that [`accept`](super::accept) takes.
+/// [`parse_strict`](super::parse_strict) rejects the text.
 pub fn format(text: &str) -> Result<String, PolicyError> {
     let meaning = super::accept(text)?;
     if text.trim_start().starts_with('{') {
@@ -20,16 +20,16 @@ pub fn format(text: &str) -> Result<String, PolicyError> {
     let mut reader = Reader { tokens: &tokens, last_line: 0 };
     let mut out = String::with_capacity(text.len());
     write_entries(&reader.entries(), 0, &mut out);
-    // The parser is more lenient than this reads: a text that ends in the middle, say.
+    // The parser is more lenient than this reader, for example about truncated text.
     if super::accept(&out).as_ref() != Ok(&meaning) {
-        return Err(PolicyError("it cannot be laid out without a change of its meaning".to_owned()));
+        return Err(PolicyError("it cannot be formatted without changing its meaning".to_owned()));
     }
     Ok(out)
 }
 
-/// What stands in a file or between braces.
+/// An item or comment, at the top level or between braces.
 struct Entry<'a> {
-    /// Whether an empty line was before it.
+    /// Whether a blank line precedes it.
     apart: bool,
     what: What<'a>,
 }
@@ -44,7 +44,7 @@ struct Item<'a> {
     head: String,
     is_block: bool,
     value: Value<'a>,
-    /// Comments behind it on its last line.
+    /// Trailing comments on its last line.
     behind: Vec<&'a str>,
 }
 
@@ -52,7 +52,7 @@ enum Value<'a> {
     Word(&'a str),
     List(Vec<Element<'a>>, Lines),
     Object {
-        /// Comments behind the opening brace.
+        /// Comments after the opening brace.
         behind: Vec<&'a str>,
         entries: Vec<Entry<'a>>,
     },
@@ -88,7 +88,7 @@ impl<'a> Reader<'_, 'a> {
         Some(*token)
     }
 
-    /// The entries up to the closing brace, which is left, or to the end.
+    /// Reads entries up to the closing brace, which is not consumed, or to the end of the text.
     fn entries(&mut self) -> Vec<Entry<'a>> {
         let mut entries: Vec<Entry<'a>> = Vec::new();
         while let Some(&token) = self.peek() {
@@ -114,7 +114,7 @@ impl<'a> Reader<'_, 'a> {
         entries
     }
 
-    /// One item. Comments between its words come before it.
+    /// Reads one item. Comments between its tokens are moved before it.
     fn item(&mut self, apart: bool, entries: &mut Vec<Entry<'a>>) {
         let mut head: Vec<&str> = Vec::new();
         let mut apart = apart;
@@ -181,7 +181,7 @@ impl<'a> Reader<'_, 'a> {
     }
 }
 
-/// A comment without the blanks behind it, which may be half of a Windows line end.
+/// Strips trailing whitespace from a comment, including the `\r` of a Windows line ending.
 fn comment(text: &str) -> &str {
     text.trim_end()
 }
@@ -249,7 +249,7 @@ fn write_entries(entries: &[Entry<'_>], depth: usize, out: &mut String) {
     }
 }
 
-/// The width of the names from `first` on whose `=` stand below one another.
+/// Returns the width of the longest name in the run of aligned assignments that starts at `first`.
 fn aligned(entries: &[Entry<'_>], first: usize, apart: &impl Fn(usize) -> bool) -> usize {
     let run = entries.iter().enumerate().skip(first).take_while(|(index, _)| *index == first || !apart(*index));
     let heads = run.map_while(|(_, entry)| match &entry.what {
@@ -283,7 +283,7 @@ fn write_value(value: &Value<'_>, depth: usize, out: &mut String) {
                     Element::Value(value, behind) => {
                         write_value(value, depth + 1, out);
                         if out.ends_with('\n') {
-                            indent(depth + 1, out); // behind a heredoc, whose last line stands alone
+                            indent(depth + 1, out); // after a heredoc, whose terminator needs its own line
                         }
                         out.push(',');
                         write_behind(behind, out);
@@ -394,7 +394,7 @@ path "lists" {
 "#;
 
     #[test]
-    fn a_messy_policy_gets_tidy_and_stays_so() {
+    fn formats_messy_policy_idempotently() {
         assert_eq!(format(MESSY).unwrap(), TIDY);
         assert_eq!(format(&MESSY.replace('\n', "\r\n")).unwrap().replace("\r\n comment", "\n comment"), TIDY);
         assert_eq!(format(TIDY).unwrap(), TIDY);
@@ -405,7 +405,7 @@ path "lists" {
         let text = "path \"a\" {\n  comment = <<EOF\n one\n  two\nEOF\n  capabilities = [<<E\nread\nE\n]\n}\n";
         match format(text) {
             Ok(tidy) => assert!(tidy.contains("<<EOF\n one\n  two\nEOF\n"), "{tidy}"),
-            Err(error) => assert!(error.to_string().contains("read"), "{error}"), // `read` with its line end is no capability
+            Err(error) => assert!(error.to_string().contains("read"), "{error}"), // `read` plus a newline is not a capability
         }
         let text = "path \"a\" {\ncomment = <<EOF\n one\n  two\nEOF\n# c\n}\n";
         let tidy = "path \"a\" {\n  comment = <<EOF\n one\n  two\nEOF\n\n  # c\n}\n";
@@ -413,7 +413,7 @@ path "lists" {
     }
 
     #[test]
-    fn what_is_no_policy_is_refused_and_json_stays() {
+    fn rejects_invalid_policy_and_leaves_json_unchanged() {
         for text in ["path \"a\" {", "path \"a\" { capabilities = [\"fly\"] }"] {
             assert!(format(text).is_err(), "{text}");
         }
@@ -431,7 +431,7 @@ path "lists" {
 
     proptest! {
         #[test]
-        fn neither_meaning_nor_a_comment_is_lost(pieces in prop::collection::vec(prop::sample::select(vec![
+        fn preserves_meaning_and_comments(pieces in prop::collection::vec(prop::sample::select(vec![
             "path \"a\" {", "path", "\"b\"", "{", "}", "}\n", "capabilities = [\"read\"]", "capabilities", "=", "[", "]",
             "\"list\"", ",", "\n", "\n\n", "# one\n", "// two\n", "/* three */", "/* four\nfive */", "policy = \"write\"",
             "allowed_parameters = {", "\"k\" = [1, true]", "comment = <<E\nx\nE\n", "min_wrapping_ttl = 5",

@@ -1,4 +1,4 @@
-//! Tokens of HCL version 1 to the tree.
+//! Parses HCL version 1 tokens into the syntax tree.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use super::node::{Item, Node, Position, Value};
 use super::scan::{Kind, Scanner, Token};
 use super::{DEPTH_MAX, Origin, set_twice};
 
-/// Reads HCL. The error has line and column in front.
+/// Parses HCL. Errors begin with the line and column.
 pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
     let mut scanner = Scanner::new(text);
     let token = Token { kind: Kind::Eof, at: Position { line: 1, column: 1 }, text: "" };
@@ -20,7 +20,7 @@ pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
     }
 }
 
-/// Why reading stops.
+/// The reason that parsing stopped.
 enum Stop {
     /// The text ended where an item could have begun, or right after a `=`.
     Ended,
@@ -73,7 +73,7 @@ impl<'a> Parser<'_, 'a> {
             let at = self.token.at;
             match self.item() {
                 Ok(item) => {
-                    // A block may stand there again: several of them are joined.
+                    // Blocks may be repeated; they are merged.
                     if let (Origin::New, 1.., [name]) = (self.origin, item.line, item.keys.as_slice())
                         && !set.insert(name.clone())
                     {
@@ -97,7 +97,7 @@ impl<'a> Parser<'_, 'a> {
             let token = self.read();
             match token.kind {
                 Kind::Ident => keys.push(token.text.to_owned()),
-                // The scanner has complained of a string that cannot be unquoted, and its complaint is what is reported.
+                // If the string cannot be unquoted, the scanner has recorded an error, and that error is reported.
                 Kind::Text => keys.push(unquote(token.text).unwrap_or_default()),
                 Kind::Eof if keys.is_empty() => return Err(Stop::Ended),
                 Kind::Eof | Kind::CloseBrace if !keys.is_empty() => {
@@ -199,7 +199,7 @@ impl<'a> Parser<'_, 'a> {
     }
 }
 
-/// Says that `stop` happened inside a list. Depth is bounded, and with it the length of the message.
+/// Adds to an error that it occurred inside a list. Depth is bounded, so the message length is too.
 fn within(what: &str, at: Position, stop: Stop) -> Stop {
     match stop {
         Stop::Ended => Stop::Ended,

@@ -1,15 +1,16 @@
-//! JSON policy text to the tree. Commas may trail, members may repeat; the text must be complete.
+//! Parses JSON policy text into the syntax tree. Trailing commas and repeated members are allowed; the text must be
+//! complete.
 
 use std::collections::BTreeSet;
 
 use super::node::{Item, Node, Position, Value};
 use super::{DEPTH_MAX, Origin, set_twice};
 
-/// What the keys may need that are repeated, each time with what a string takes. The smallest blocks, as many as a text
-/// holds, need a third of it.
+/// Memory limit for the keys that flattening repeats, including each `String`'s own size. A text filled with the
+/// smallest blocks needs a third of it.
 const KEYS_BYTES_MAX: usize = 32 << 20;
 
-/// Reads JSON, an object at the top. The error has line and column in front.
+/// Parses JSON with an object at the top level. Errors begin with the line and column.
 pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
     let mut reader = Reader { text, origin, byte: 0, depth: 0, counted: (0, 1) };
     reader.blanks();
@@ -30,9 +31,9 @@ pub(super) fn parse(text: &str, origin: Origin) -> Result<Vec<Item>, String> {
     }
 }
 
-/// Turns objects that hold only objects into labels, as far down as that goes: the member `"path":{"a":{…}}` becomes the
-/// block `path "a" {…}`. A list of objects becomes one item for each. Takes from `room` what the keys need that are
-/// repeated for that.
+/// Recursively turns objects that contain only objects into labels: the member `"path":{"a":{…}}` becomes the block
+/// `path "a" {…}`. A list of objects becomes one item per object. Subtracts the memory of the repeated keys from
+/// `budget`.
 fn flatten(items: Vec<Item>, room: &mut usize) -> Result<Vec<Item>, String> {
     let mut out = Vec::new();
     let mut queue: Vec<Item> = items.into_iter().rev().collect();
@@ -41,7 +42,7 @@ fn flatten(items: Vec<Item>, room: &mut usize) -> Result<Vec<Item>, String> {
         let mut repeat = |times: usize| {
             let bytes: usize = keys.iter().map(|key| key.len() + size_of::<String>()).sum();
             *room = bytes.checked_mul(times).and_then(|bytes| room.checked_sub(bytes)).ok_or_else(|| {
-                format!("At {line}: the names of blocks inside one another take more than {KEYS_BYTES_MAX} bytes")
+                format!("At {line}: the names of nested blocks take more than {KEYS_BYTES_MAX} bytes")
             })?;
             Ok::<_, String>(())
         };
@@ -72,7 +73,7 @@ struct Reader<'a> {
     origin: Origin,
     byte: usize,
     depth: usize,
-    /// A place behind us, and the line it is in.
+    /// An earlier byte offset and its line number.
     counted: (usize, u32),
 }
 
@@ -115,7 +116,7 @@ impl<'a> Reader<'a> {
             }
             self.blanks();
             let value = Node { at: None, value: self.value()? };
-            // What holds objects is a block, of which there may be several.
+            // A value that contains objects is a block, and blocks may be repeated.
             let is_block = match &value.value {
                 Value::List(nodes) => !nodes.is_empty() && nodes.iter().all(is_object),
                 _ => is_object(&value),
@@ -206,7 +207,7 @@ impl<'a> Reader<'a> {
         self.take_while(|b| matches!(b, b' ' | b'\t' | b'\n' | b'\r'));
     }
 
-    /// The line we are in, counted on from where we last counted, so that asking often stays cheap.
+    /// Returns the current line. Counts from the last known position, so that frequent calls stay cheap.
     fn line(&mut self) -> u32 {
         let (from, line) = self.counted;
         let passed = self.text.as_bytes().get(from..self.byte).unwrap_or_default();
@@ -220,7 +221,7 @@ impl<'a> Reader<'a> {
         format!("At {}: {message}{end}", self.place(self.byte))
     }
 
-    /// Where a byte stands.
+    /// Returns the position of a byte offset.
     fn place(&self, byte: usize) -> Position {
         let read = self.text.as_bytes().get(..byte).unwrap_or(self.text.as_bytes());
         let mut lines = read.rsplit(|b| *b == b'\n');

@@ -1,6 +1,6 @@
-//! Quoted strings and heredocs of HCL version 1 to the text that they stand for.
+//! Decodes the quoted strings and heredocs of HCL version 1.
 
-/// The text that a string token stands for, its quotes and escapes undone; `None` if it is not a whole string.
+/// Removes the quotes of a string token and decodes its escapes. Returns `None` if the string is malformed.
 pub(super) fn unquote(token: &str) -> Option<String> {
     let inner = token.strip_prefix('"')?.strip_suffix('"').filter(|_| token.len() > 1)?;
     let mut out = Vec::with_capacity(inner.len());
@@ -58,7 +58,8 @@ pub(super) fn unquote(token: &str) -> Option<String> {
     if braces > 0 { None } else { String::from_utf8(out).ok() }
 }
 
-/// The lines of a heredoc token. After `<<-` the indentation of the last line is taken off all, if all have it.
+/// Returns the body of a heredoc token. With `<<-`, the last line's indentation is removed from all lines, if all have
+/// it.
 pub(super) fn heredoc_text(token: &str) -> String {
     let body = token.split_once('\n').map_or("", |(_, body)| body);
     let last = body.trim_end_matches('\n').rfind('\n').map_or(0, |at| at + 1);

@@ -1,13 +1,14 @@
-//! Policy text, HCL or JSON, to a [`Policy`].
+//! Parses policy text, HCL or JSON, into a [`Policy`].
 //!
-//! HCL here means HCL version 1 with all its leniency, because that is what stored policies were accepted under: unquoted
-//! and doubled labels, `${` as plain text, repeated blocks that are joined, commas anywhere between list items. The HCL crates
-//! speak version 2, which refuses or reinterprets these, and report neither the position nor the wording that clients see.
-//! The grammar that policies need is small, so it is read here: `literal` and `scan` (characters to tokens), `hcl` and
-//! `json` (tokens to one tree of `node`s with positions), `stanza` (tree to rules). `format` goes from tokens back to text. Wording and order of checks follow OpenBao 2.6.
+//! HCL here means HCL version 1 with all its leniency, because stored policies were accepted under it: unquoted and
+//! doubled labels, `${` as plain text, repeated blocks that are merged, commas anywhere between list items. The HCL
+//! crates implement version 2, which rejects or reinterprets these, and report neither the position nor the wording
+//! that clients see. The grammar that policies need is small, so it is implemented here: `literal` and `scan`
+//! (characters to tokens), `hcl` and `json` (tokens to one tree of `node`s with positions), `stanza` (tree to rules).
+//! `format` turns tokens back into text. Error wording and the order of checks follow OpenBao 2.6.
 //!
-//! Three things are stricter: JSON must be complete, with nothing behind it, sizes are bounded, and what is new sets each name
-//! once, as with Vault.
+//! Three things are stricter: JSON must be complete with no trailing data, sizes are bounded, and a new policy may set
+//! each name only once, as in Vault.
 
 mod node;
 
@@ -34,44 +35,45 @@ pub use self::password::PasswordPolicy;
 pub use self::settings::{Entry, Setting, entries, settings};
 use crate::rule::Policy;
 
-/// Longest policy text, in bytes.
+/// Maximum size of a policy text, in bytes.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Deepest nesting of braces and brackets.
+/// Maximum nesting depth of braces and brackets.
 pub const DEPTH_MAX: usize = 64;
 
-/// Most rules in one policy.
+/// Maximum number of rules in one policy.
 pub const RULES_MAX: usize = 10_000;
 
-/// Why a text is no policy; `Display` is what the client is told (status 400).
+/// A policy parse error. `Display` gives the message for the client (status 400).
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("failed to parse policy: {0}")]
 pub struct PolicyError(String);
 
-/// Reads a policy. The text is JSON if its first character that is no blank is `{`, else HCL; one of only blanks and
-/// comments is a policy without rules. Never panics, and takes time and memory linear in the text, which is at most
-/// [`TEXT_BYTES_MAX`] bytes.
+/// Parses a policy. The text is JSON if its first non-whitespace character is `{`, otherwise HCL. A text of only
+/// whitespace and comments is a policy without rules. Never panics, and takes time and memory linear in the text, which
+/// is at most [`TEXT_BYTES_MAX`] bytes.
 pub fn parse(text: &str) -> Result<Policy, PolicyError> {
     read(text, Origin::Stored)
 }
 
-/// The same of a text that is about to be stored: `null` in a list of a JSON policy is refused, and so is a name that is set
-/// twice in one block, where one of the two is meant and both would count.
-/// Such texts were stored before they were refused, and their rules hold on: hence the two.
+/// Parses a policy that is about to be stored. Unlike [`parse`], rejects `null` in a JSON list, and a name set twice in
+/// one block, where only one value is intended but both would count.
+///
+/// Such policies were stored before these checks existed and must keep working, so [`parse`] still accepts them.
 pub fn accept(text: &str) -> Result<Policy, PolicyError> {
     read(text, Origin::New)
 }
 
-/// Where a text comes from.
+/// The origin of a text, which determines how strictly it is parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Origin {
-    /// It was taken before, and holds on whatever is refused by now.
+    /// Accepted earlier, so it stays valid even if newer checks would reject it.
     Stored,
-    /// Somebody writes it.
+    /// Being written now.
     New,
 }
 
-/// The refusal of a name that was set before in the same block.
+/// Returns the error message for a name that is already set in the same block.
 fn set_twice(name: &str, at: node::Position) -> String {
     format!("The argument {} at {at} was already set. Each argument can only be defined once", quote(name))
 }

@@ -1,8 +1,8 @@
-//! The tree that both forms of policy text are read into.
+//! The syntax tree shared by the HCL and JSON parsers.
 
 use std::fmt;
 
-/// A place in the text: line and column, both from 1, columns in characters.
+/// A position in the text. Line and column start at 1, and columns count characters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Position {
     pub(super) line: u32,
@@ -25,7 +25,7 @@ pub(super) struct Item {
     pub(super) value: Node,
 }
 
-/// A value and where it stands; JSON values have no place.
+/// A value and its position. JSON values have no position.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Node {
     pub(super) at: Option<Position>,
@@ -35,7 +35,7 @@ pub(super) struct Node {
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Value {
     Text(String),
-    /// A whole number as written: decimal, `0x`, or octal with a leading 0.
+    /// An integer as written: decimal, `0x`, or octal with a leading 0.
     Number(String),
     /// A number with a fraction or an exponent, as written.
     Float(String),
@@ -46,7 +46,7 @@ pub(super) enum Value {
 }
 
 impl Node {
-    /// `message` with the place of this node in front.
+    /// Prefixes `message` with this node's position.
     pub(super) fn error(&self, message: &str) -> String {
         match self.at {
             Some(at) => format!("At {at}: {message}"),
@@ -54,7 +54,7 @@ impl Node {
         }
     }
 
-    /// What clients know this kind of value as.
+    /// Returns the Go type name that error messages use for this kind of value.
     pub(super) fn kind(&self) -> &'static str {
         match self.value {
             Value::List(_) => "*ast.ListType",

@@ -1,4 +1,4 @@
-//! Password policies: a length, and sets of characters with the least number of each.
+//! Password policies: a length, and character sets with a minimum count for each.
 
 use std::collections::BTreeSet;
 
@@ -7,15 +7,15 @@ use keyward_model::{Entropy, Secret};
 use super::node::{Item, Node, Value};
 use super::{Origin, hcl, json, quote};
 
-/// Longest text of a password policy, in bytes.
+/// Maximum size of a password policy, in bytes.
 const TEXT_BYTES_MAX: usize = 16 << 10;
-/// Fewest and most characters of a password.
+/// Minimum and maximum password length, in characters.
 const LENGTH_MIN: usize = 4;
 const LENGTH_MAX: usize = 100;
-/// Most distinct characters of all sets together.
+/// Maximum number of distinct characters across all sets.
 const CHARACTERS_MAX: usize = 256;
 
-/// A policy that some password satisfies.
+/// A password policy that is known to be satisfiable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PasswordPolicy {
     length: usize,
@@ -32,7 +32,7 @@ struct Charset {
 }
 
 impl PasswordPolicy {
-    /// Reads HCL or JSON. Unknown keys are refused: a misspelt `min-chars` would weaken passwords unnoticed.
+    /// Parses HCL or JSON. Unknown keys are rejected, because a misspelt `min-chars` would silently weaken passwords.
     ///
     /// # Errors
     /// The message for the client.
@@ -113,7 +113,7 @@ fn distinct(characters: impl Iterator<Item = char>) -> Vec<char> {
     characters.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// A uniform number below `bound`, which is from 1 to 256.
+/// Returns a uniform random number below `bound`, which must be from 1 to 256.
 fn below(bound: usize, entropy: &dyn Entropy) -> usize {
     loop {
         let mut byte = [0];

@@ -1,4 +1,4 @@
-//! Characters to tokens of HCL version 1, with positions counted as its scanner counts them.
+//! Tokenizer for HCL version 1. Positions are counted as in HCL's own scanner.
 
 use std::fmt;
 
@@ -52,7 +52,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// One token: what it is, where it begins, and its characters.
+/// A token with its kind, start position and text.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Token<'a> {
     pub(super) kind: Kind,
@@ -60,14 +60,14 @@ pub(super) struct Token<'a> {
     pub(super) text: &'a str,
 }
 
-/// A place in the text with what is needed to say it in lines and columns.
+/// A byte offset, with the state needed to report its line and column.
 #[derive(Clone, Copy)]
 struct Cursor {
     byte: usize,
     line: u32,
-    /// Characters read of this line; 0 right after a line feed.
+    /// Characters read on this line; 0 right after a line feed.
     column: u32,
-    /// Length of the line before, its line feed included.
+    /// Length of the previous line, including its line feed.
     line_before: u32,
 }
 
@@ -75,7 +75,7 @@ pub(super) struct Scanner<'a> {
     text: &'a str,
     now: Cursor,
     before: Cursor,
-    /// The last complaint. Scanning goes on after one; the last one is what is reported.
+    /// The most recent error. Scanning continues after an error, and only the last is reported.
     error: Option<String>,
 }
 
@@ -85,12 +85,12 @@ impl<'a> Scanner<'a> {
         Self { text, now: start, before: start, error: None }
     }
 
-    /// What was wrong with the characters so far, if anything.
+    /// Takes the recorded error, if any.
     pub(super) fn take_error(&mut self) -> Option<String> {
         self.error.take()
     }
 
-    /// The next token, comments included. At the end it is [`Kind::Eof`] again and again.
+    /// Returns the next token, including comments. Keeps returning [`Kind::Eof`] at the end.
     pub(super) fn token(&mut self) -> Token<'a> {
         let mut first = self.next();
         while matches!(first, Some(' ' | '\t' | '\n' | '\r')) {
@@ -108,7 +108,7 @@ impl<'a> Scanner<'a> {
             Some('"') => {
                 self.string();
                 if self.error.is_none() && unquote(self.since(start)).is_none() {
-                    self.complain("illegal char escape"); // well formed, but of no Unicode text
+                    self.complain("illegal char escape"); // well formed, but not valid Unicode
                 }
                 Kind::Text
             }
@@ -177,7 +177,7 @@ impl<'a> Scanner<'a> {
         self.text.get(start..self.now.byte).unwrap_or_default()
     }
 
-    /// Where the last character read stands.
+    /// Returns the position of the last character read.
     fn position(&self) -> Position {
         match self.now.column {
             0 => Position { line: self.now.line.saturating_sub(1).max(1), column: self.now.line_before.max(1) },
@@ -189,7 +189,7 @@ impl<'a> Scanner<'a> {
         self.error = Some(format!("At {}: {message}", self.position()));
     }
 
-    /// Reads on while `wanted`, leaving the first other character unread.
+    /// Skips characters while `wanted` holds, leaving the first other character unread.
     fn skip_while(&mut self, wanted: impl Fn(char) -> bool) {
         while let Some(c) = self.next() {
             if !wanted(c) {

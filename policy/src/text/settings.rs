@@ -1,15 +1,16 @@
-//! The configuration files of Vault's server and agent have the syntax of policies. This reads one into a flat list or a tree.
+//! Parses Vault server and agent configuration files, which use the policy syntax, into a flat list or a tree.
 
 use super::node::{Item, Value};
 use super::{DEPTH_MAX, Origin, items};
 
-/// Longest name of a setting, with its blocks. It bounds what the names take that are repeated for each value.
+/// Maximum length of a setting's name, including its blocks. Bounds the memory of names, which are repeated for each
+/// value.
 const NAME_BYTES_MAX: usize = 256;
 
-/// One value of a configuration. It may be a credential, so this does not print.
+/// One configuration value. It may be a credential, so the type does not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// The number of the top-level item that holds it. It tells repeated blocks apart.
+    /// The index of the top-level item that contains it. Distinguishes repeated blocks.
     pub block: usize,
     /// Blocks, labels and key, joined by dots: `listener.tcp.address`.
     pub name: String,
@@ -17,10 +18,10 @@ pub struct Setting {
     pub value: String,
 }
 
-/// Reads HCL or JSON, within the limits of a policy.
+/// Parses HCL or JSON into a flat list, with the size limits of a policy.
 ///
 /// # Errors
-/// What is wrong, and where.
+/// A message with the cause and position.
 pub fn settings(text: &str) -> Result<Vec<Setting>, String> {
     let mut found = Vec::new();
     for (block, Item { keys, value, .. }) in items(text, Origin::New)?.into_iter().enumerate() {
@@ -29,7 +30,7 @@ pub fn settings(text: &str) -> Result<Vec<Setting>, String> {
     Ok(found)
 }
 
-/// The value of a key in a configuration. It may be a credential, so this does not print.
+/// The value of a configuration key. It may be a credential, so the type does not implement `Debug`.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Entry {
     /// A string, or `true` or `false`.
@@ -42,10 +43,10 @@ pub enum Entry {
     List(Vec<Entry>),
 }
 
-/// Reads HCL or JSON as a tree, for configurations in which blocks repeat below the top.
+/// Parses HCL or JSON into a tree, for configurations with repeated nested blocks.
 ///
 /// # Errors
-/// What is wrong, and where.
+/// A message with the cause and position.
 pub fn entries(text: &str) -> Result<Vec<(String, Entry)>, String> {
     block(items(text, Origin::New)?, 0)
 }

@@ -1,4 +1,5 @@
-//! The tree of a policy text to rules. The order of the checks decides which of several faults is named.
+//! Converts the syntax tree of a policy to rules. The order of the checks determines which of several errors is
+//! reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const STANZA_KEYS: [&str; 12] = [
     "required_parameters",
 ];
 
-/// The policy that the top-level items say.
+/// Builds a policy from the top-level items.
 pub(super) fn policy(items: Vec<Item>) -> Result<Policy, String> {
     check_keys(&items, &["name", "path"], "")?;
     let mut policy = Policy::default();
@@ -95,7 +96,7 @@ fn rule(item: Item) -> Result<Rule, String> {
     let capabilities = capabilities(words, &old_policy).map_err(here)?;
     let mut rule = Rule { path, capabilities, limits: Limits::default(), expires };
     if capabilities.contains(Capabilities::DENY) {
-        return Ok(rule); // what else it says has no effect and is not looked at
+        return Ok(rule); // the other fields have no effect and are not validated
     }
     let min = last_duration(&fields, "min_wrapping_ttl")?;
     let max = last_duration(&fields, "max_wrapping_ttl")?;
@@ -114,7 +115,7 @@ fn rule(item: Item) -> Result<Rule, String> {
     Ok(rule)
 }
 
-/// The capabilities of the list `words` and the old word. Case counts.
+/// Combines the `capabilities` list and the legacy `policy` field. Names are case-sensitive.
 fn capabilities(words: Vec<String>, old_policy: &str) -> Result<Capabilities, String> {
     let mut words = words;
     let old: &[&str] = match old_policy {
@@ -155,7 +156,7 @@ fn positive(nanos: i64) -> Option<Duration> {
     u64::try_from(nanos).ok().filter(|nanos| *nanos > 0).map(Duration::from_nanos)
 }
 
-/// RFC 3339, or seconds since 1970.
+/// Parses RFC 3339, or Unix seconds.
 fn moment(text: &str) -> Option<Timestamp> {
     match text.parse::<i64>() {
         Ok(seconds) => Some(Timestamp(0).plus_seconds(seconds)),
@@ -177,7 +178,7 @@ fn check_keys(items: &[Item], known: &[&str], prefix: &str) -> Result<(), String
     }
 }
 
-/// Most faults listed in one message.
+/// Maximum number of errors listed in one message.
 const ERRORS_MAX: usize = 100;
 
 fn key(item: &Item) -> &str {
@@ -194,7 +195,7 @@ impl Fields {
             let at = item.value.at;
             let mut keys = item.keys.into_iter();
             let name = keys.next().unwrap_or_default();
-            // Labels of a block stand for objects in one another: `a "b" { … }` says `a = { b = { … } }`.
+            // Block labels denote nested objects: `a "b" { … }` means `a = { b = { … } }`.
             let value = keys.rev().fold(item.value, |value, label| Node {
                 at,
                 value: Value::Object(vec![Item { keys: vec![label], line: item.line, value }]),
@@ -235,7 +236,7 @@ fn strings(fields: &Fields, name: &str, label: &str) -> Result<Vec<String>, Stri
 }
 
 fn lists(fields: &Fields, name: &str) -> Result<ParameterLists, String> {
-    // Values of one spelling of a name are joined first; then the spellings in upper and lower case meet.
+    // Values are first merged per exact spelling of a name, then across spellings that differ in case.
     let mut spelled: BTreeMap<&str, Vec<serde_json::Value>> = BTreeMap::new();
     for node in fields.of(name) {
         let Value::Object(items) = &node.value else {
@@ -261,7 +262,7 @@ fn lists(fields: &Fields, name: &str) -> Result<ParameterLists, String> {
     Ok(lists)
 }
 
-/// The value of `item` under its labels.
+/// Returns the value of `item`, nested under its labels.
 fn labelled(item: &Item) -> Result<serde_json::Value, String> {
     let under = |value, label: &String| serde_json::Map::from_iter([(label.clone(), value)]).into();
     Ok(item.keys.iter().skip(1).rev().fold(json(&item.value)?, under))
@@ -293,7 +294,7 @@ fn whole_number(node: &Node) -> Result<i64, String> {
     }
 }
 
-/// A whole number: decimal, `0x`, `0o`, `0b`, or octal with a leading 0; `_` may stand between digits.
+/// Parses an integer: decimal, `0x`, `0o`, `0b`, or octal with a leading 0. `_` may separate digits.
 fn base_any(text: &str) -> Result<i64, String> {
     let error = |why: &str| format!("strconv.ParseInt: parsing {}: {why}", quote(text));
     let (sign, rest) = match text.strip_prefix(['-', '+']) {

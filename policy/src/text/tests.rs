@@ -18,7 +18,7 @@ fn refusal(text: &str) -> String {
 }
 
 #[test]
-fn blanks_and_comments_are_an_empty_policy() {
+fn whitespace_and_comments_are_an_empty_policy() {
     for text in ["", " \n", "# one\n// two\n/* three */\n", "name = \"n\"", "name =", "{}"] {
         assert!(parse(text).unwrap().rules.is_empty(), "{text}");
     }
@@ -73,7 +73,7 @@ fn no_capability_is_deny() {
 }
 
 #[test]
-fn repeated_keys_are_joined_and_the_last_word_counts() {
+fn repeated_lists_merge_and_last_scalar_wins() {
     let rule = one(r#"path "a" {
             capabilities = ["read"]
             capabilities = ["list"]
@@ -126,20 +126,20 @@ fn every_key_of_a_stanza() {
 }
 
 #[test]
-fn negative_bounds_are_none() {
+fn negative_bounds_are_ignored() {
     let text = r#"path "a" { capabilities = ["list"] min_wrapping_ttl = "-5s" pagination_limit = -5 expiration = "" }"#;
     assert_eq!(one(text).limits, Limits::default());
 }
 
 #[test]
-fn what_stands_beside_deny_is_not_looked_at() {
+fn fields_after_deny_are_not_validated() {
     let text =
         r#"path "a" { capabilities = ["read", "deny", "fly"] min_wrapping_ttl = "soon" required_parameters = ["a"] }"#;
     assert_eq!((one(text).capabilities.words(), one(text).limits), (vec!["deny"], Limits::default()));
 }
 
 #[test]
-fn two_rules_of_one_path_and_members_that_repeat() {
+fn accepts_repeated_paths_and_members() {
     for text in [
         "path \"a\" { capabilities = [\"read\"] }\npath \"a\" { capabilities = [\"list\"] }",
         r#"{"path":{"a":{"capabilities":["read"]},"a":{"capabilities":["list"]}}}"#,
@@ -155,7 +155,7 @@ fn two_rules_of_one_path_and_members_that_repeat() {
 }
 
 #[test]
-fn faults_in_the_words_of_the_peer() {
+fn error_messages_match_openbao() {
     for (text, expected) in [
         ("road \"x\" {}", "1 error occurred:\n\t* invalid key \"road\" on line 0\n\n"),
         ("\nfoo = 1", "1 error occurred:\n\t* invalid key \"foo\" on line 2\n\n"),
@@ -249,7 +249,7 @@ fn faults_in_the_words_of_the_peer() {
 }
 
 #[test]
-fn null_in_a_list_is_refused_of_what_is_new_and_read_from_what_is_stored() {
+fn null_in_list_is_rejected_only_in_new_policies() {
     let list = r#"{"path":{"p":{"capabilities":["update"],"denied_parameters":{"a":["x",null]}}}}"#;
     let refused = accept(list).unwrap_err().to_string();
     assert_eq!(refused, "failed to parse policy: unexpected token while parsing list: NULL");
@@ -260,7 +260,7 @@ fn null_in_a_list_is_refused_of_what_is_new_and_read_from_what_is_stored() {
 }
 
 #[test]
-fn a_name_is_set_once_in_what_is_new_and_joined_in_what_is_stored() {
+fn duplicate_name_is_rejected_only_in_new_policies() {
     for (text, name, place) in [
         ("path \"a\" {\n  capabilities = [\"read\"]\n  capabilities = [\"list\"]\n}", "capabilities", "3:3"),
         ("path \"a\" { capabilities = [\"read\"], \"capabilities\" = [\"list\"] }", "capabilities", "1:37"),
@@ -286,7 +286,7 @@ fn a_name_is_set_once_in_what_is_new_and_joined_in_what_is_stored() {
 }
 
 #[test]
-fn json_that_is_cut_off_anywhere_is_refused() {
+fn rejects_truncated_json() {
     let text = r#"{"path": {"secret/x": {"capabilities": ["read"], "pagination_limit": 5}}}"#;
     assert!(parse(text).is_ok());
     for end in 1..text.len() {
@@ -302,7 +302,7 @@ fn json_that_is_cut_off_anywhere_is_refused() {
 }
 
 #[test]
-fn size_depth_and_number_are_bounded() {
+fn size_depth_and_rule_count_are_bounded() {
     assert!(refusal(&"#".repeat(TEXT_BYTES_MAX + 1)).contains("longer than"));
     assert!(parse(&"#".repeat(TEXT_BYTES_MAX)).is_ok());
     let rule = "path a{}\n";
@@ -317,23 +317,23 @@ fn size_depth_and_number_are_bounded() {
 }
 
 #[test]
-fn blocks_inside_one_another_do_not_repeat_long_names_without_end() {
+fn memory_for_nested_block_names_is_bounded() {
     let inner = "\"\":{},".repeat(80_000);
     let long = format!("{{\"path\":{{\"{}\":{{{inner}}}}}}}", "a".repeat(400_000));
-    assert!(refusal(&long).contains("the names of blocks inside one another"), "{}", refusal(&long));
-    // As many as a text holds, none of them longer than usual.
+    assert!(refusal(&long).contains("the names of nested blocks"), "{}", refusal(&long));
+    // As many blocks as fit in a text, all with short names.
     let many = format!("{{\"path\":[{}]}}", "{\"a\":{}},".repeat(100_000));
     assert!(refusal(&many).contains("are more than"), "{}", refusal(&many));
 }
 
 #[test]
-fn labels_stand_for_objects_in_one_another() {
+fn labels_denote_nested_objects() {
     let rule =
         one(r#"path "a" { capabilities = ["read"] allowed_parameters { x "y" "z" { k = [{ a "b" { c = 1 } }] } } }"#);
     assert_eq!(rule.limits.allowed.to_json(), json!({"x": [{"y": {"z": {"k": [{"a": {"b": {"c": 1}}}]}}}]}));
 }
 
-/// Pieces from which texts arise that are nearly policies.
+/// Fragments for generating texts that are almost valid policies.
 const PIECES: [&str; 40] = [
     "path ",
     "\"a\"",
@@ -379,7 +379,7 @@ const PIECES: [&str; 40] = [
 
 proptest! {
     #[test]
-    fn rubbish_is_refused_without_panic(text in ".{0,200}") {
+    fn arbitrary_text_does_not_panic(text in ".{0,200}") {
         let _outcome = parse(&text);
     }
 

@@ -1,4 +1,4 @@
-//! Conditions of JSON policies. On a permit, what is not known fails a condition; on a forbid it meets it.
+//! Conditions of JSON policies. A missing attribute fails a condition on a permit and satisfies it on a forbid.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ use super::expr::{Tree, among, binary, context, if_known, joined, number, of, re
 use super::node::{Member, Node, Value};
 use super::reader::{Reader, find};
 
-/// Their names, in the order of their clauses.
+/// Condition names, in the order of their clauses.
 pub(super) const NAMES: &[&str] = &[
     "sourceCluster",
     "mfa",
@@ -30,7 +30,7 @@ pub(super) const NAMES: &[&str] = &[
     "approvals",
     "maxDurationMinutes",
 ];
-/// Those that name a safeguard: a forbid with one would punish whoever has it.
+/// Conditions that require a safeguard. On a forbid they would deny exactly the requests that have it.
 const SAFEGUARDS: &[&str] = &[
     "mfaMaxAgeSeconds",
     "ticketRequired",
@@ -48,13 +48,14 @@ pub(super) fn read(reader: &mut Reader<'_>, node: &Node, forbids: bool) -> Vec<T
     if let (Some(from), Some(node)) = ends
         && moment(node).is_some_and(|to| to <= from)
     {
-        reader.wrong::<()>(node.at, "`notAfter` is not later than `notBefore`");
+        reader.wrong::<()>(node.at, "`notAfter` must be later than `notBefore`");
     }
     let mut clauses = Vec::new();
     for name in NAMES {
         let Some(member) = members.iter().find(|member| member.name == *name) else { continue };
         if forbids && SAFEGUARDS.contains(name) {
-            let text = format!("`{name}` names a safeguard: on a `deny` it would refuse those who have it");
+            let text =
+                format!("`{name}` is not allowed on a `deny`: it would deny the requests that have this safeguard");
             reader.wrong::<()>(member.at, text);
         } else {
             clauses.extend(clause(reader, member, forbids));
@@ -63,7 +64,7 @@ pub(super) fn read(reader: &mut Reader<'_>, node: &Node, forbids: bool) -> Vec<T
     clauses
 }
 
-/// `None`: the condition asks for nothing, or the reader has its fault.
+/// Returns `None` if the condition requires nothing, or if an error was recorded in the reader.
 fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tree> {
     let (name, node) = (&*member.name, &member.node);
     match name {
@@ -74,7 +75,8 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
         "purpose" => {
             let purposes = reader.texts(node, name)?;
             if let Some((at, other)) = purposes.iter().find(|(_, purpose)| !is_purpose(purpose)) {
-                let text = format!("`{other}` is no purpose: 2 to 64 of a-z, 0-9 and -, beginning with a letter");
+                let text =
+                    format!("`{other}` is not a valid purpose: use 2 to 64 of a-z, 0-9 and -, beginning with a letter");
                 return reader.wrong(*at, text);
             }
             one_of(reader, member, "purpose", forbids)
@@ -84,7 +86,7 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
             (false, true) => Some(unary(UnaryOp::Not, context("mfa"))),
             (false, false) => None,
             (true, true) => {
-                reader.wrong(member.at, "`mfa` true on a `deny` would refuse those who have a second factor")
+                reader.wrong(member.at, "`mfa` true on a `deny` would deny the callers that have a second factor")
             }
         },
         "mfaMaxAgeSeconds" => {
@@ -99,8 +101,10 @@ fn clause(reader: &mut Reader<'_>, member: &Member, forbids: bool) -> Option<Tre
         "sourceIp" => {
             let ranges = reader.texts(node, name)?;
             if let Some((at, range)) = ranges.iter().find(|(_, range)| !is_range(range)) {
-                return reader
-                    .wrong(*at, format!("`{range}` is no network: write it as `10.0.0.0/8` or `2001:db8::/32`"));
+                return reader.wrong(
+                    *at,
+                    format!("`{range}` is not a valid network: write it as `10.0.0.0/8` or `2001:db8::/32`"),
+                );
             }
             Some(if_known("source_ip", within(&ranges)?, forbids))
         }
@@ -150,7 +154,8 @@ fn is_purpose(text: &str) -> bool {
         && text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
-/// An address, or a network of them. One of version 4 in the clothes of version 6 would never be met.
+/// Whether `text` is an IP address or CIDR range. IPv4-mapped IPv6 addresses are rejected because they would never
+/// match.
 fn is_range(text: &str) -> bool {
     let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
     let Ok(address) = address.parse::<IpAddr>() else { return false };
@@ -168,7 +173,7 @@ fn moment(node: &Node) -> Option<Timestamp> {
 fn datetime(reader: &mut Reader<'_>, member: &Member) -> Option<Tree> {
     let Some(moment) = moment(&member.node) else {
         return reader
-            .wrong(member.node.at, format!("`{}`: expected a moment such as `2026-01-01T00:00:00Z`", member.name));
+            .wrong(member.node.at, format!("`{}`: expected a timestamp such as `2026-01-01T00:00:00Z`", member.name));
     };
     let whole = Timestamp(moment.seconds().saturating_mul(1_000_000_000));
     let mut written = Vec::new();
@@ -176,7 +181,7 @@ fn datetime(reader: &mut Reader<'_>, member: &Member) -> Option<Tree> {
     Some(unary(UnaryOp::Datetime, text(&String::from_utf8_lossy(&written))))
 }
 
-/// `{"start":"08:00","end":"18:00"}` in UTC. One that ends before it starts goes over midnight.
+/// `{"start":"08:00","end":"18:00"}` in UTC. An end before the start spans midnight.
 fn time_of_day(reader: &mut Reader<'_>, node: &Node) -> Option<Tree> {
     let members = reader.members(node, "`timeOfDay`", &["start", "end"])?;
     let mut minutes = |name: &str| {
@@ -194,7 +199,7 @@ fn time_of_day(reader: &mut Reader<'_>, node: &Node) -> Option<Tree> {
     let (start, end) = (minutes("start"), minutes("end"));
     let (start, end) = (start?, end?);
     if start == end {
-        return reader.wrong(node.at, "`timeOfDay` starts when it ends: leave it out for the whole day");
+        return reader.wrong(node.at, "`timeOfDay` has the same start and end: omit it for the whole day");
     }
     let compare = |op, minutes: u16| {
         let written = match (minutes / 60, minutes % 60) {
@@ -216,7 +221,7 @@ fn destination(reader: &mut Reader<'_>, node: &Node, forbids: bool) -> Option<Tr
         let Some(node) = find(members, name) else { continue };
         let values = reader.texts(node, name)?;
         if let Some((at, host)) = values.iter().find(|(_, value)| attribute == "host" && !is_host(value)) {
-            return reader.wrong(*at, format!("`{host}` is no exact host name in lower case"));
+            return reader.wrong(*at, format!("`{host}` is not an exact host name in lower case"));
         }
         tests.push(among(values.iter().map(|(_, value)| text(value)), of(context("destination"), attribute)));
     }
@@ -232,7 +237,7 @@ fn destination(reader: &mut Reader<'_>, node: &Node, forbids: bool) -> Option<Tr
     }
 }
 
-/// A name as connectors compare it: no wildcard, no capital, no dot at the end.
+/// Whether `text` is a host name in the form that connectors compare: lower case, no wildcard, no trailing dot.
 fn is_host(text: &str) -> bool {
     text.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b':')) && !text.ends_with('.')
 }

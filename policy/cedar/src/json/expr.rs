@@ -1,4 +1,4 @@
-//! Cedar expressions as trees, so that no value can turn into syntax.
+//! Builds Cedar expressions as syntax trees, so that values cannot inject syntax.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(super) fn number(value: i64) -> Tree {
     Arc::new(Expr::Literal(Literal::Long(value)))
 }
 
-/// An operator with one side, or a function of one text such as `ip("…")`.
+/// A unary operator, or a function of one string such as `ip("…")`.
 pub(super) fn unary(op: UnaryOp, expr: Tree) -> Tree {
     Arc::new(Expr::UnaryOp { op, expr })
 }
@@ -44,7 +44,7 @@ pub(super) fn binary(left: Tree, op: BinaryOp, right: Tree) -> Tree {
     Arc::new(Expr::BinaryOp { op, left, right })
 }
 
-/// All of them in a row, joined by `op`.
+/// Joins all expressions with `op`.
 pub(super) fn joined(op: BinaryOp, trees: impl IntoIterator<Item = Tree>) -> Option<Tree> {
     trees.into_iter().reduce(|left, right| binary(left, op, right))
 }
@@ -54,7 +54,7 @@ pub(super) fn among(values: impl IntoIterator<Item = Tree>, value: Tree) -> Tree
     binary(Arc::new(Expr::Set(values.into_iter().collect())), BinaryOp::Contains, value)
 }
 
-/// `context.source_ip.isInRange(ip("…"), …)`. One call for all, as expressions in one another have a limit.
+/// `context.source_ip.isInRange(ip("…"), …)`. One call covers all ranges, because nesting depth is limited.
 pub(super) fn within(ranges: &[(usize, &str)]) -> Option<Tree> {
     let mut rights = ranges.iter().map(|(_, range)| unary(UnaryOp::Ip, text(range)));
     let (left, first, more) = (context("source_ip"), rights.next()?, rights.collect::<Vec<_>>());
@@ -65,7 +65,7 @@ pub(super) fn within(ranges: &[(usize, &str)]) -> Option<Tree> {
     Some(Arc::new(Expr::VariadicOp { op: VariadicOp::IsInRange, left, rights }))
 }
 
-/// `test` where the attribute is known. Where it is not, a permit does not apply, and a forbid does.
+/// Evaluates `test` if the attribute is present. If it is absent, a permit does not apply and a forbid does.
 pub(super) fn if_known(attribute: &str, test: Tree, forbids: bool) -> Tree {
     if !forbids {
         return binary(has(attribute), BinaryOp::And, test);

@@ -41,7 +41,7 @@ const MEMBERS: &[&str] = &[
     "obligations",
     "description",
 ];
-/// Most Cedar policies that one JSON policy may become.
+/// Maximum number of Cedar policies that one JSON policy may expand to.
 const PRODUCT_MAX: usize = 1000;
 
 pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Draft {
@@ -65,7 +65,7 @@ pub(crate) fn read(ground: &Ground, source: &Source<'_>, site: &Site<'_>) -> Dra
         if let Some(id) = id
             && let Some(first) = seen.insert(id.clone(), line)
         {
-            reader.wrong::<()>(node.at, format!("a policy at line {first} has the id `{id}`, too"));
+            reader.wrong::<()>(node.at, format!("the id `{id}` is already used at line {first}"));
         }
         let is_sound = reader.faults.is_empty();
         draft.faults.append(&mut reader.faults);
@@ -110,7 +110,7 @@ struct Shape {
 
 impl Shape {
     fn of(ground: &Ground, policy: &Policy, key: Option<String>) -> Self {
-        // Ids count only where they are not ASCII: the validator warns of confusable characters in them.
+        // IDs matter only if they are not ASCII: the validator warns about confusable characters in them.
         let anonymous = |side: Side| {
             let entity = side.entity.map(|entity| match entity.id().unescaped().is_ascii() {
                 true => EntityUid::from_type_name_and_id(entity.type_name().clone(), EntityId::new("")),
@@ -131,7 +131,7 @@ fn id_of(node: &Node) -> Option<&str> {
     }
 }
 
-/// The Cedar policies of one JSON policy. `None`: the reader knows why.
+/// Expands one JSON policy into Cedar policies. On `None`, the error is recorded in the reader.
 fn policy(
     reader: &mut Reader<'_>,
     ground: &Ground,
@@ -145,10 +145,10 @@ fn policy(
         match found[..] {
             [] => reader.wrong(node.at, format!("the policy has no `{}`", names[0])),
             [member] => Some(&member.node),
-            // The reader has told of a name that stands here twice.
+            // The reader has already reported the duplicate member.
             [first, second, ..] if first.name == second.name => None,
             [_, second, ..] => {
-                reader.wrong(second.at, format!("`{}` stands beside `{}`: one is enough", names[0], names[1]))
+                reader.wrong(second.at, format!("`{}` and `{}` are both set: use only one", names[0], names[1]))
             }
         }
     };
@@ -170,7 +170,7 @@ fn policy(
         "deny" => Some(true),
         _ => reader.wrong(node.at, "`effect`: expected `allow` or `deny`"),
     });
-    // What follows differs between the two; a permit is the stricter reading.
+    // The remaining checks depend on the effect. If it is invalid, use the stricter checks of a permit.
     let denies = forbids.unwrap_or(false);
     let principals = all(principals.and_then(|node| reader.texts(node, "principals")), |given| {
         scope::principal(reader, site, given, denies)
@@ -186,7 +186,7 @@ fn policy(
     for name in ["grant", "obligations"] {
         let Some(node) = find(members, name) else { continue };
         if denies {
-            reader.wrong::<()>(node.at, format!("`{name}` stands on a `deny`, which grants nothing"));
+            reader.wrong::<()>(node.at, format!("`{name}` is not allowed on a `deny`, which grants nothing"));
         } else if name == "grant" {
             grant(reader, node, &mut annotations);
         } else {
@@ -234,10 +234,10 @@ fn policy(
         Some((policy, shape))
     });
     let made: Option<Vec<_>> = made.collect();
-    made.or_else(|| reader.wrong(node.at, "this policy has no form in Cedar"))
+    made.or_else(|| reader.wrong(node.at, "this policy cannot be converted to Cedar"))
 }
 
-/// All of them read, so that each fault is found, or nothing.
+/// Reads every item, so that all errors are reported. Returns `None` if any item fails.
 fn all<T, R>(given: Option<Vec<T>>, read: impl FnMut(T) -> Option<R>) -> Option<Vec<R>> {
     let read: Vec<_> = given?.into_iter().map(read).collect();
     read.into_iter().collect()
@@ -248,13 +248,13 @@ fn is_id(id: &str) -> bool {
     plain && (1..=63).contains(&id.len()) && !id.starts_with('-') && !id.starts_with(GUARD.trim_end_matches('.'))
 }
 
-/// `context.key == "…"`, where a forbid takes in the whole map.
+/// `context.key == "…"`. A forbid also matches requests for the whole secret.
 fn of_key(key: &str, forbids: bool) -> Tree {
     let same = expr::binary(expr::context("key"), pst::BinaryOp::Eq, expr::text(key));
     if_known("key", same, forbids)
 }
 
-/// The same scope with `resource is Secret`, which a condition needs that looks at a secret.
+/// Adds `resource is Secret` to a scope, as required by conditions that read a secret's attributes.
 fn secrets_only(scope: ResourceConstraint) -> Option<ResourceConstraint> {
     Some(match scope {
         ResourceConstraint::In(entity) => ResourceConstraint::IsIn(scope::kind(Kind::Secret)?, entity),
@@ -262,7 +262,7 @@ fn secrets_only(scope: ResourceConstraint) -> Option<ResourceConstraint> {
     })
 }
 
-/// Which of the principals or resources cannot have this action, by the schema.
+/// Returns the first principal or resource to which the schema does not allow this action to apply.
 fn misfit<'a>(
     ground: &Ground,
     action: Action,
@@ -310,16 +310,16 @@ fn obligations(reader: &mut Reader<'_>, node: &Node, annotations: &mut BTreeMap<
         let kind = find(members, "type").and_then(|kind| reader.text(kind, "type"));
         let properties = find(members, "properties").filter(|node| matches!(node.value, Value::Object(_)));
         if kind.is_none() || properties.is_none() {
-            reader.wrong::<()>(node.at, "an obligation has a `type` and `properties`, an object");
+            reader.wrong::<()>(node.at, "an obligation needs a `type` and a `properties` object");
         }
         match node.to_json() {
             Some(value) => drop(annotations.insert(format!("obligation_{n}"), SmolStr::new(canonical(&value)))),
-            None => reader.wrong(node.at, "numbers in `properties` are whole").unwrap_or_default(),
+            None => reader.wrong(node.at, "numbers in `properties` must be integers").unwrap_or_default(),
         }
     }
 }
 
-/// JSON with one spelling: sorted members, no spaces (RFC 8785; numbers are whole).
+/// Serializes canonical JSON: sorted members, no whitespace (RFC 8785; numbers are integers).
 pub(crate) fn canonical(value: &serde_json::Value) -> String {
     match value {
         serde_json::Value::Object(members) => {

@@ -1,4 +1,4 @@
-//! JSON with the place of each value, so that what is wrong with one can be said where it stands.
+//! A JSON tree that records the position of each value, for error messages.
 
 use std::fmt;
 
@@ -8,10 +8,10 @@ use serde_json::value::RawValue;
 use crate::Fault;
 use crate::source::Source;
 
-/// How deep values may stand in one another.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 32;
 
-/// A value and where it begins.
+/// A value and its byte offset.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Node {
     pub(crate) at: usize,
@@ -22,7 +22,7 @@ pub(crate) struct Node {
 pub(crate) enum Value {
     Null,
     Bool(bool),
-    /// A whole number; `None` for any other.
+    /// An integer; `None` for any other number.
     Number(Option<i64>),
     Text(String),
     List(Vec<Node>),
@@ -58,12 +58,12 @@ impl Node {
     }
 }
 
-/// Reads a text that is one JSON value.
+/// Parses a text that holds one JSON value.
 pub(crate) fn read(source: &Source<'_>) -> Result<Node, Fault> {
     if source.text.trim().is_empty() {
         return Err(source.fault(0, "the document is empty"));
     }
-    // Members are passed over here, not read, so that depth costs no stack.
+    // Members are skipped here, not parsed, so that deep nesting uses no stack.
     let raw = serde_json::from_str(source.text).map_err(|error| wrong(source, 0, &error))?;
     node(source, raw, 0)
 }
@@ -98,7 +98,7 @@ fn node(source: &Source<'_>, raw: &RawValue, depth: usize) -> Result<Node, Fault
     Ok(Node { at, value })
 }
 
-/// The fault of the grammar that begins at `from`.
+/// Converts a syntax error in the value that begins at byte `from`.
 fn wrong(source: &Source<'_>, from: usize, error: &serde_json::Error) -> Fault {
     let text = error.to_string();
     let text = text.split(" at line ").next().unwrap_or_default().replace("EOF while parsing", "the text ends inside");
@@ -108,7 +108,7 @@ fn wrong(source: &Source<'_>, from: usize, error: &serde_json::Error) -> Fault {
     let byte = (0..=byte).rev().find(|byte| source.text.is_char_boundary(*byte)).unwrap_or(0);
     let (before, after) = source.text.split_at(byte);
     if before.trim_end().ends_with(',') && after.starts_with(['}', ']']) {
-        return source.fault(before.trim_end().len() - 1, "nothing follows this comma: delete it");
+        return source.fault(before.trim_end().len() - 1, "trailing comma: delete it");
     }
     source.misspelt(byte, text)
 }
@@ -150,7 +150,7 @@ impl<'de> Visitor<'de> for Items {
 }
 
 impl Node {
-    /// The value for other JSON code. `None`: it has a number that is not whole.
+    /// Converts to a `serde_json` value. Returns `None` if it contains a number that is not an integer.
     pub(crate) fn to_json(&self) -> Option<serde_json::Value> {
         Some(match &self.value {
             Value::Null => serde_json::Value::Null,

@@ -1,17 +1,17 @@
-//! Takes values out of nodes, and notes what is wrong with them.
+//! Extracts typed values from JSON nodes and collects errors.
 
 use super::node::{Member, Node, Value};
 use crate::Fault;
 use crate::document::FAULTS_MAX;
 use crate::source::Source;
 
-/// The faults found so far, and the text that they are in.
+/// The source text and the errors found so far.
 pub(super) struct Reader<'a> {
     source: &'a Source<'a>,
     pub(super) faults: Vec<Fault>,
 }
 
-/// A text and where it stands.
+/// A string and its byte offset.
 pub(super) type Placed<'n> = (usize, &'n str);
 
 impl<'a> Reader<'a> {
@@ -19,7 +19,7 @@ impl<'a> Reader<'a> {
         Self { source, faults: Vec::new() }
     }
 
-    /// Notes a fault, and has no value.
+    /// Records an error and returns `None`.
     pub(super) fn wrong<T>(&mut self, at: usize, text: impl Into<String>) -> Option<T> {
         if self.faults.len() < FAULTS_MAX {
             self.faults.push(self.source.fault(at, text));
@@ -27,21 +27,21 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// The members of an object whose names are all `known`, each once.
+    /// Returns the members of an object, and records an error for each one that is duplicated or not in `known`.
     pub(super) fn members<'n>(&mut self, node: &'n Node, what: &str, known: &[&str]) -> Option<&'n [Member]> {
         let Value::Object(members) = &node.value else {
             return self.wrong(node.at, format!("{what}: expected an object `{{…}}`"));
         };
         for (n, member) in members.iter().enumerate() {
-            // The search for duplicates is quadratic, and further faults would not be reported.
+            // The search for duplicates is quadratic, and further errors would not be reported.
             if self.faults.len() >= FAULTS_MAX {
                 break;
             }
             if !known.contains(&&*member.name) {
-                let text = format!("`{}` is unknown here: there are {}", member.name, listed(known));
+                let text = format!("`{}` is unknown here: the valid names are {}", member.name, listed(known));
                 self.wrong::<()>(member.at, text);
             } else if members[..n].iter().any(|other| other.name == member.name) {
-                self.wrong::<()>(member.at, format!("`{}` stands here twice", member.name));
+                self.wrong::<()>(member.at, format!("`{}` is set twice", member.name));
             }
         }
         Some(members)
@@ -51,11 +51,11 @@ impl<'a> Reader<'a> {
         match &node.value {
             Value::Text(text) if text.is_empty() => self.wrong(node.at, format!("`{what}` is empty")),
             Value::Text(text) => Some(text),
-            _ => self.wrong(node.at, format!("`{what}`: expected a text in quotes")),
+            _ => self.wrong(node.at, format!("`{what}`: expected a string")),
         }
     }
 
-    /// A list that has something in it, or one thing that stands for such a list.
+    /// Returns the items of a non-empty list. A single value counts as a list of one.
     pub(super) fn list<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n [Node]> {
         match &node.value {
             Value::List(items) if items.is_empty() => self.wrong(node.at, format!("`{what}` is an empty list")),
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The member of this name.
+/// Returns the member with this name.
 pub(super) fn find<'n>(members: &'n [Member], name: &str) -> Option<&'n Node> {
     members.iter().find(|member| member.name == name).map(|member| &member.node)
 }

@@ -1,4 +1,4 @@
-//! Whom, what and where: the words of JSON policies for it, and their scopes in Cedar.
+//! Converts the principals, actions and resources of JSON policies to Cedar scopes.
 
 use cedar_policy::pst::{self, EntityOrSlot, PrincipalConstraint, ResourceConstraint, SmolStr};
 use keyward_model::secret_uri::{Form, SecretUri, unescape};
@@ -8,7 +8,7 @@ use crate::Action;
 use crate::document::{Reading, Site};
 use crate::ground::Kind;
 
-/// Where a place lies that names no mount.
+/// The mount for paths that do not name one.
 const DEFAULT_MOUNT: &str = "secret";
 
 pub(super) fn kind(kind: Kind) -> Option<pst::EntityType> {
@@ -38,7 +38,7 @@ pub(super) fn principal(
         return if forbids {
             Some(Who { given: given.to_owned(), scope: PrincipalConstraint::Any, kinds: ANYBODY })
         } else {
-            reader.wrong(at, "`*` is everybody, which only a `deny` may name: name a `group:` or `policy:`")
+            reader.wrong(at, "`*` (all principals) is only allowed on a `deny`: use a `group:` or `policy:`")
         };
     }
     let (form, name) = given.split_once(':').unwrap_or((given, ""));
@@ -50,7 +50,7 @@ pub(super) fn principal(
         Some(Who { given: given.to_owned(), scope: PrincipalConstraint::In(named(name, kind)?), kinds })
     };
     match form {
-        _ if name.is_empty() => reader.wrong(at, format!("`{given}` names nobody: {FORMS}")),
+        _ if name.is_empty() => reader.wrong(at, format!("`{given}` is not a valid principal: {FORMS}")),
         "service"
             if name.split_once(':').is_none_or(|(environment, name)| environment.is_empty() || name.is_empty()) =>
         {
@@ -64,15 +64,14 @@ pub(super) fn principal(
         "team" => inside(name, Kind::Team, ANYBODY),
         "env" => inside(name, Kind::Environment, &[Kind::Workload]),
         "spiffe" => reader
-            .wrong(at, format!("no program is registered as `{given}`: name it as `service:<environment>:<name>`")),
-        _ => reader.wrong(at, format!("`{given}` names nobody: {FORMS}")),
+            .wrong(at, format!("no workload is registered as `{given}`: name it as `service:<environment>:<name>`")),
+        _ => reader.wrong(at, format!("`{given}` is not a valid principal: {FORMS}")),
     }
 }
 
-const FORMS: &str =
-    "there are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`";
+const FORMS: &str = "the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`";
 
-/// What one of `actions` means, and whether it names that itself.
+/// Returns the actions that one entry of `actions` expands to, and whether it names a single action explicitly.
 pub(super) fn actions(reader: &mut Reader<'_>, (at, given): Placed<'_>, forbids: bool) -> Option<(Vec<Action>, bool)> {
     let on_secrets =
         |action: &Action| !action.is_about_rules() && !matches!(action, Action::AuditRead | Action::AuditResolve);
@@ -81,9 +80,7 @@ pub(super) fn actions(reader: &mut Reader<'_>, (at, given): Placed<'_>, forbids:
     };
     match name {
         "*" if forbids => Some((Action::ALL.iter().copied().filter(on_secrets).collect(), false)),
-        "*" => {
-            reader.wrong(at, "`secrets:*` is every action, which only a `deny` may name: name those that are needed")
-        }
+        "*" => reader.wrong(at, "`secrets:*` is only allowed on a `deny`: list the actions that are needed"),
         "read-break-glass" => Some((vec![Action::BreakGlass], true)),
         "metadata" => Some((vec![Action::ReadMetadata, Action::List], false)),
         "lease" => Some((vec![Action::IssueLease, Action::RenewLease, Action::RevokeLease], false)),
@@ -95,13 +92,13 @@ pub(super) fn actions(reader: &mut Reader<'_>, (at, given): Placed<'_>, forbids:
                     .filter(|action| on_secrets(action))
                     .map(|action| action.name().replace('_', "-"));
                 let names: Vec<_> = names.collect();
-                reader.wrong(at, format!("`{given}` is unknown: there are `secrets:` and {}", names.join(", ")))
+                reader.wrong(at, format!("`{given}` is unknown: expected `secrets:` and one of {}", names.join(", ")))
             }
         },
     }
 }
 
-/// One of `resources`: its scope, the types that can match it, and the key that it is about.
+/// One of `resources`: its scope, the types that can match it, and the key that it selects.
 pub(super) struct Where {
     pub(super) given: String,
     pub(super) scope: ResourceConstraint,
@@ -129,13 +126,13 @@ pub(super) fn resource(
     let expanded = expand(reader, site, (at, given))?;
     let form = if expanded.ends_with("/*") { Form::Pattern } else { Form::Secret };
     if let Some(folder) = given.strip_suffix('/') {
-        return reader.wrong(at, format!("`{given}` is a folder: write `{folder}/*` for all below it"));
+        return reader.wrong(at, format!("`{given}` is a folder: write `{folder}/*` for its contents"));
     }
     let uri = match SecretUri::parse(&expanded, form) {
         Ok(uri) if uri.selector().is_none() => uri,
         Ok(_) => {
             return reader
-                .wrong(at, format!("`{given}`: a policy is about all versions; see `aliases` and `versionPinned`"));
+                .wrong(at, format!("`{given}`: a policy applies to all versions; see `aliases` and `versionPinned`"));
         }
         Err(error) => return reader.wrong(at, format!("`{given}`, read as `{expanded}`: {error}")),
     };
@@ -163,7 +160,8 @@ pub(super) fn resource(
     })
 }
 
-/// The URI that a place stands for: its first segment is a mount, as on the command line, or else it lies in the default one.
+/// Expands a path to a URI. The first segment is the mount, as on the command line; if there is no such mount, the path
+/// is in the default mount.
 fn expand(reader: &mut Reader<'_>, site: &Site<'_>, (at, given): Placed<'_>) -> Option<String> {
     if given.contains("://") {
         return Some(given.to_owned());
@@ -176,7 +174,7 @@ fn expand(reader: &mut Reader<'_>, site: &Site<'_>, (at, given): Placed<'_>) -> 
         Some(scheme) => Some(format!("{scheme}://{DEFAULT_MOUNT}/{given}")),
         None => {
             let text = format!(
-                "`{given}`: there is no mount `{first}`, and none named `{DEFAULT_MOUNT}` to find it in: write the mount first"
+                "`{given}`: there is no mount `{first}` and no default mount `{DEFAULT_MOUNT}`: begin the path with a mount"
             );
             reader.wrong(at, text)
         }

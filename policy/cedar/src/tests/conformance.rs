@@ -1,4 +1,4 @@
-//! The decisions that an installation may rely on, with strict guards and the example policies.
+//! Conformance table of decisions, with strict guards and the example policies.
 
 use serde_json::{Value, json};
 
@@ -9,17 +9,17 @@ use crate::{
 };
 use keyward_model::Timestamp;
 
-/// What differs from the usual circumstances.
+/// A change to the default request context.
 #[derive(Clone, Copy)]
 enum But {
     Cluster(&'static str),
     NoCluster,
     Unbound,
-    /// A second factor so many seconds ago.
+    /// A second factor verified this many seconds ago.
     Mfa(i64),
-    /// Whether it was looked up.
+    /// A ticket, and whether it is verified.
     Ticket(bool),
-    /// Characters of the reason, approvals, minutes.
+    /// Length of the reason, approvals, minutes.
     Emergency(i64, i64, i64),
     To(&'static str, u16),
     Purpose(&'static str),
@@ -29,9 +29,9 @@ enum But {
     From(&'static str),
     NoSource,
     Suspended,
-    /// One more rule.
+    /// An additional rule.
     Rule(&'static str),
-    /// Members of the question's context as JSON; `null` takes one away.
+    /// Context overrides as JSON; `null` removes a member.
     Json(&'static str),
 }
 use But::*;
@@ -52,11 +52,11 @@ const FORBID: Effect = Effect::Forbid;
 const SCHEMA: Effect = Effect::Schema;
 const ERROR: Effect = Effect::PolicyError;
 
-/// Number, principal, action, resource, what is different, what comes out, and which rule made it so.
+/// Number, principal, action, resource, overrides, expected effect and determining rule.
 type Row = (u8, &'static str, &'static str, &'static str, &'static [But], Effect, &'static str);
 
 const GLASS: But = Emergency(30, 1, 30);
-/// Evaluates to an error: the sum is too large.
+/// A clause that fails with an integer overflow.
 const FAILS: &str = "when { context.mfa_age_s + 9223372036854775807 > 0 }";
 
 #[rustfmt::skip]
@@ -131,7 +131,7 @@ const ROWS: &[Row] = &[
 ];
 
 #[test]
-fn decisions_are_those_of_the_table() {
+fn decisions_match_conformance_table() {
     let sets = [rules(home("acme"), &[EXAMPLES]), rules(home("globex"), &[])];
     let suspended = rules(Home { suspended: true, ..home("acme") }, &[EXAMPLES]);
     let mut wrong = Vec::new();
@@ -158,7 +158,7 @@ fn decisions_are_those_of_the_table() {
 }
 
 #[test]
-fn a_question_in_json_is_decided_as_any_other() {
+fn json_request_is_decided_like_typed_request() {
     let set = rules(home("acme"), &[EXAMPLES]);
     for (context, effect) in
         [("{}", ALLOW), (r#"{"source_cluster":"dev"}"#, DENY), (r#"{"source_ip":"10.0.0.0/8"}"#, SCHEMA)]

@@ -1,4 +1,4 @@
-//! What documents are read into, and what is said about those that are wrong.
+//! Tests of document compilation and its diagnostics.
 
 use cedar_policy::pst;
 
@@ -15,17 +15,17 @@ const PAYMENTS: &str = r#"{"id":"payments-api-read","effect":"allow","principal"
  "description":"API reads its keys"}"#;
 
 #[test]
-fn the_json_example_is_the_first_of_the_cedar_examples() {
+fn json_example_compiles_to_first_cedar_example() {
     let written =
         |document: &crate::Compiled| -> pst::Policy { document.rules[0].rule.policy().unwrap().to_pst().unwrap() };
     assert_eq!(written(&read(Json, PAYMENTS).unwrap()), written(&cedar(EXAMPLES)));
 }
 
-/// A text, and the faults that it has: line, column and the beginning of the words.
+/// A text and its expected errors: line, column and message prefix.
 type Wrong<'a> = (crate::Language, &'a str, &'a [(u32, u32, &'a str)]);
 
 #[test]
-fn faults_say_where_and_what() {
+fn errors_report_position_and_cause() {
     let deep = format!(
         "@id(\"a\") permit (principal, action, resource) when {{ {}true{} }};",
         "(".repeat(200_000),
@@ -49,7 +49,7 @@ fn faults_say_where_and_what() {
         (
             Cedar,
             "@id(\"a\") permit (principal, action, resource);\n@id(\"a\") permit (principal, action, resource);",
-            &[(2, 1, "`@id(\"a\")` stands at line 1, too")],
+            &[(2, 1, "`@id(\"a\")` is already used at line 1")],
         ),
         (
             Cedar,
@@ -85,7 +85,7 @@ fn faults_say_where_and_what() {
         (Cedar, &nots, &[(1, 54, "too many occurrences of `!`")]),
         (Cedar, &dots, &[(1, 1, "expression depth")]),
         (Json, "", &[(1, 1, "the document is empty")]),
-        (Json, "{\"id\":\"a\",\n\t\"effect\":\"allow\",\n}", &[(2, 18, "nothing follows this comma")]),
+        (Json, "{\"id\":\"a\",\n\t\"effect\":\"allow\",\n}", &[(2, 18, "trailing comma")]),
         (Json, "{“id”:\"a\"}", &[(1, 2, "`“` is a curly quote")]),
         (Json, "{\"id\":“a”}", &[(1, 7, "`“` is a curly quote")]),
         (Json, "{\"id\":\"a\"", &[(1, 9, "the text ends inside an object")]),
@@ -94,7 +94,7 @@ fn faults_say_where_and_what() {
         (
             Json,
             "{\"id\":\"a\",\"id\":\"a\",\"effect\":\"deny\",\"principal\":\"*\",\"actions\":[\"secrets:*\"],\"resources\":\"*\"}",
-            &[(1, 11, "`id` stands here twice")],
+            &[(1, 11, "`id` is set twice")],
         ),
         (Json, "[1]", &[(1, 2, "a policy: expected an object")]),
     ];
@@ -115,7 +115,7 @@ fn faults_say_where_and_what() {
 }
 
 #[test]
-fn warnings_name_rules_that_are_hardly_meant() {
+fn warns_about_suspicious_rules() {
     let cases: &[(&str, &str)] = &[
         (
             "permit (principal in Keyward::Group::\"acme|ops\", action, resource)",
@@ -128,7 +128,7 @@ fn warnings_name_rules_that_are_hardly_meant() {
         ("forbid (principal, action, resource)", "this does not apply to `policy_read`"),
         (
             "forbid (principal == Keyward::User::\"alice\", action == Keyward::Action::\"read\", resource)",
-            "`Keyward::User::\"alice\"` names nothing here",
+            "`Keyward::User::\"alice\"` matches nothing in this tenant",
         ),
         (
             "@obligation_0(\"{\\\"type\\\":\\\"notification\\\",\\\"properties\\\":{}}\") permit (principal, action == Keyward::Action::\"list\", resource)",
@@ -145,11 +145,11 @@ fn warnings_name_rules_that_are_hardly_meant() {
             document.warnings()
         );
     }
-    assert_eq!(cedar(EXAMPLES).warnings().len(), 1, "the notification that nobody sends yet");
+    assert_eq!(cedar(EXAMPLES).warnings().len(), 1, "notification obligations are not supported yet");
 }
 
 #[test]
-fn long_documents_are_read_in_time_or_refused() {
+fn large_documents_are_rejected_with_bounded_errors() {
     let rules = "@id(\"\")permit(principal,action,resource);".repeat(25_000);
     let members = format!("{{{}\"id\":1}}", "\"a\":1,".repeat(140_000));
     let space = format!("{}x", "\u{a0}\n".repeat(300_000));
@@ -157,11 +157,11 @@ fn long_documents_are_read_in_time_or_refused() {
         let faults = read(language, text).unwrap_err();
         assert!((1..=FAULTS_MAX + 10).contains(&faults.len()), "{} faults", faults.len());
     }
-    assert!(read(Cedar, &" ".repeat(DOCUMENT_BYTES_MAX + 1)).unwrap_err()[0].text.contains("are too many"));
+    assert!(read(Cedar, &" ".repeat(DOCUMENT_BYTES_MAX + 1)).unwrap_err()[0].text.contains("is too large"));
 }
 
 #[test]
-fn the_expansion_is_known_before_a_document_is_compiled() {
+fn expansion_matches_compiled_size() {
     let json = r#"[{"id":"a","effect":"deny","principals":["group:a","user:b"],"actions":["secrets:read"],
         "resources":["a/*","b","c#k"],"conditions":{"purpose":"pay"}},
         {"id":"b","effect":"deny","principal":"*","actions":["secrets:read"],"resources":"*"}]"#;

@@ -1,4 +1,4 @@
-//! What is said about decisions.
+//! Tests of decision explanations.
 
 use keyward_model::Timestamp;
 use serde_json::{Map, Value, json};
@@ -24,11 +24,11 @@ fn with(conditions: &str) -> RuleSet {
     RuleSet::new(Home { strict: false, ..home("acme") }, &[read(Language::Json, &text).unwrap()])
 }
 
-/// The condition that does not hold, what is said to be missing, and the coarse hint.
+/// An unmet condition, its expected description and the expected hint.
 const CONDITIONS: &[(&str, &str, &str)] = &[
     (r#"{"sourceCluster":["a","b"]}"#, "the source cluster `a` or `b`", "wrong_source"),
     (r#"{"mfa":true}"#, "a second factor", "need_mfa"),
-    (r#"{"mfaMaxAgeSeconds":300}"#, "a second factor of the last 300 seconds", "need_mfa"),
+    (r#"{"mfaMaxAgeSeconds":300}"#, "a second factor within the last 300 seconds", "need_mfa"),
     (r#"{"ticketRequired":true}"#, "a verified ticket", "need_ticket"),
     (r#"{"sourceIp":["10.0.0.0/8"]}"#, "a source in 10.0.0.0/8", "wrong_source"),
     (r#"{"sourceIp":["10.0.0.0/8","2001:db8::/32"]}"#, "a source in 10.0.0.0/8 or 2001:db8::/32", "wrong_source"),
@@ -58,7 +58,7 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn what_is_missing_is_said_in_words() {
+fn describes_unmet_conditions() {
     let mut wrong = Vec::new();
     for (conditions, words, hint) in CONDITIONS {
         let found = explain(&with(conditions), Action::Read, &Attributes::DEFAULT, &Value::Null);
@@ -71,7 +71,7 @@ fn what_is_missing_is_said_in_words() {
 }
 
 #[test]
-fn a_near_miss_shows_its_clauses_and_what_was_seen() {
+fn near_miss_reports_clauses_and_observed_values() {
     let found =
         explain(&with(r#"{"purpose":"charge"}"#), Action::Read, &Attributes::DEFAULT, &json!({"purpose": "debug"}));
     let text = "(context has purpose) && [\"charge\"].contains(context.purpose)";
@@ -90,7 +90,7 @@ fn a_near_miss_shows_its_clauses_and_what_was_seen() {
 }
 
 #[test]
-fn conditions_written_in_cedar_have_words_too() {
+fn describes_conditions_written_in_cedar() {
     let rule = r#"@id("a") permit (principal, action == Keyward::Action::"read", resource in Keyward::Mount::"acme|keyward+kv2://secret/")
         when { context has purpose && context.purpose == "charge" }
         when { context.now >= datetime("2027-01-01T00:00:00Z") && context.now.toTime() >= duration("8h") }
@@ -108,11 +108,11 @@ fn conditions_written_in_cedar_have_words_too() {
 }
 
 #[test]
-fn a_guard_says_what_it_asks_for() {
+fn describes_guard_requirements() {
     let restricted = Attributes { classification: 3, ..Attributes::DEFAULT };
     let egress_only = Attributes { egress_only: true, ..Attributes::DEFAULT };
     let cases: &[(Action, &Attributes, &Value, &str, &str)] = &[
-        (Action::Read, &Attributes::DEFAULT, &Value::Null, "a second factor of the last 3600 seconds", "need_mfa"),
+        (Action::Read, &Attributes::DEFAULT, &Value::Null, "a second factor within the last 3600 seconds", "need_mfa"),
         (Action::Write, &egress_only, &Value::Null, "", "not_permitted"),
         (Action::Read, &egress_only, &json!({"mfa": true, "mfa_age_s": 1}), "", "not_permitted"),
         (
@@ -132,7 +132,7 @@ fn a_guard_says_what_it_asks_for() {
 }
 
 #[test]
-fn permits_are_found_whoever_asks() {
+fn lists_permits_for_any_principal() {
     let set = rules(
         home("acme"),
         &[

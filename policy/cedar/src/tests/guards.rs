@@ -1,4 +1,4 @@
-//! What the shipped guards do where nothing is set.
+//! Tests of the built-in guards.
 
 use keyward_model::Timestamp;
 
@@ -11,7 +11,7 @@ use crate::{
 const PLACE: Place<'_> = Place { scheme: "keyward+kv2", mount: "secret", path: "app" };
 
 #[test]
-fn a_plain_read_meets_what_the_code_says_and_nothing_else() {
+fn plain_read_shortcut_matches_guards() {
     let set = rules(Home { strict: false, ..home("acme") }, &[]);
     assert!(set.is_silent() && set.is_empty());
     let mut asked = 0;
@@ -42,7 +42,7 @@ fn a_plain_read_meets_what_the_code_says_and_nothing_else() {
 }
 
 #[test]
-fn without_strict_some_guards_only_say_what_they_would_do() {
+fn strict_guards_only_report_when_not_strict() {
     let attributes = Attributes { classification: 3, ..Attributes::DEFAULT };
     let principal = Principal { kind: PrincipalKind::User, name: "alice".to_owned(), ..Principal::default() };
     let known = Circumstances::at(Timestamp(0));
@@ -63,7 +63,7 @@ fn without_strict_some_guards_only_say_what_they_would_do() {
 }
 
 #[test]
-fn a_wrong_rule_can_always_be_taken_back() {
+fn tenant_rules_cannot_block_rule_management() {
     let lockout = r#"
         @id("all") forbid (principal, action, resource);
         @id("fails") permit (principal, action, resource) when { context.mfa_age_s + 9223372036854775807 > 0 };

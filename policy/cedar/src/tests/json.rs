@@ -1,11 +1,11 @@
-//! What JSON policies become, and which are refused.
+//! Tests of the conversion of JSON policies to Cedar, and of its errors.
 
 use serde_json::{Value, json};
 
 use super::read;
 use crate::{Compiled, Fault, Language};
 
-/// A policy on one secret with these members in place of the usual ones; `null` takes one away.
+/// Compiles a policy on one secret, with these members overriding the defaults; `null` removes one.
 fn policy(members: &Value) -> Result<std::sync::Arc<Compiled>, Vec<Fault>> {
     let mut policy = json!({
         "id": "p", "effect": "allow", "principal": "user:alice", "actions": ["secrets:read"], "resources": ["app/db"],
@@ -17,7 +17,7 @@ fn policy(members: &Value) -> Result<std::sync::Arc<Compiled>, Vec<Fault>> {
     read(Language::Json, &policy.to_string())
 }
 
-/// The policies without annotations, one a line.
+/// Returns the Cedar policies without annotations, one per line.
 fn written(members: &Value) -> String {
     let document = match policy(members) {
         Ok(document) => document,
@@ -37,7 +37,7 @@ fn clauses(effect: &str, conditions: &str) -> String {
     text.split_once(") ").map_or(text.as_str(), |(_, clauses)| clauses).trim_end_matches(';').to_owned()
 }
 
-/// A condition, and its clause on a permit and on a forbid, or why it is refused.
+/// A condition, and its expected clause or error on a permit and on a forbid.
 const CONDITIONS: &[(&str, &str, &str)] = &[
     (
         r#"{"sourceCluster":"dev"}"#,
@@ -52,7 +52,7 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
     (
         r#"{"mfa":true}"#,
         r#"when { context.mfa }"#,
-        r#"`mfa` true on a `deny` would refuse those who have a second factor"#,
+        r#"`mfa` true on a `deny` would deny the callers that have a second factor"#,
     ),
     (
         r#"{"mfa":false}"#,
@@ -62,17 +62,17 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
     (
         r#"{"mfaMaxAgeSeconds":300}"#,
         r#"when { context.mfa && (context.mfa_age_s <= 300) }"#,
-        r#"`mfaMaxAgeSeconds` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`mfaMaxAgeSeconds` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"ticketRequired":true}"#,
         r#"when { (context has ticket) && context.ticket.verified }"#,
-        r#"`ticketRequired` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`ticketRequired` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"ticketRequired":false}"#,
         r#"permit( principal == User::"acme|alice", action in [Action::"read"], resource == Secret::"acme|keyward+kv2://secret/app/db" )"#,
-        r#"`ticketRequired` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`ticketRequired` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"sourceIp":["10.0.0.0/8"]}"#,
@@ -97,12 +97,12 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
     (
         r#"{"senderBinding":"any"}"#,
         r#"when { context.sender.bound }"#,
-        r#"`senderBinding` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`senderBinding` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"senderBinding":"dpop"}"#,
         r#"when { context.sender.bound && (context.sender.method == "dpop") }"#,
-        r#"`senderBinding` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`senderBinding` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"keys":["token"]}"#,
@@ -112,7 +112,7 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
     (
         r#"{"versionPinned":true}"#,
         r#"when { context.version_pinned }"#,
-        r#"`versionPinned` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`versionPinned` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"aliases":["next"]}"#,
@@ -142,12 +142,12 @@ const CONDITIONS: &[(&str, &str, &str)] = &[
     (
         r#"{"classificationMax":2}"#,
         r#"when { resource.classification <= 2 }"#,
-        r#"`classificationMax` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`classificationMax` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"approvals":2,"maxDurationMinutes":30}"#,
         r#"when { (context has emergency) && (!(context.emergency.approvals < 2)) && ((context has emergency) && (context.emergency.duration_minutes <= 30)) }"#,
-        r#"`approvals` names a safeguard: on a `deny` it would refuse those who have it; `maxDurationMinutes` names a safeguard: on a `deny` it would refuse those who have it"#,
+        r#"`approvals` is not allowed on a `deny`: it would deny the requests that have this safeguard; `maxDurationMinutes` is not allowed on a `deny`: it would deny the requests that have this safeguard"#,
     ),
     (
         r#"{"purpose":"charge","sourceCluster":"dev"}"#,
@@ -168,7 +168,7 @@ fn conditions_have_one_clause_each() {
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
 }
 
-/// Members of a policy, and what becomes of it.
+/// Members of a policy, and the expected Cedar text or error.
 const POLICIES: &[(&str, &str)] = &[
     (
         r#"{"principal":"service:prod:api"}"#,
@@ -201,23 +201,23 @@ const POLICIES: &[(&str, &str)] = &[
     ),
     (
         r#"{"principal":"spiffe://acme/api"}"#,
-        r#"no program is registered as `spiffe://acme/api`: name it as `service:<environment>:<name>`"#,
+        r#"no workload is registered as `spiffe://acme/api`: name it as `service:<environment>:<name>`"#,
     ),
     (
         r#"{"principal":"alice"}"#,
-        r#"`alice` names nobody: there are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`"#,
+        r#"`alice` is not a valid principal: the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`"#,
     ),
     (
         r#"{"principal":"user:"}"#,
-        r#"`user:` names nobody: there are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`"#,
+        r#"`user:` is not a valid principal: the valid forms are `user:`, `group:`, `policy:`, `team:`, `env:`, `workload:`, `token:` and `service:<environment>:<name>`"#,
     ),
-    (r#"{"principal":"*"}"#, r#"`*` is everybody, which only a `deny` may name: name a `group:` or `policy:`"#),
+    (r#"{"principal":"*"}"#, r#"`*` (all principals) is only allowed on a `deny`: use a `group:` or `policy:`"#),
     (
         r#"{"principal":"*","effect":"deny"}"#,
         r#"forbid( principal, action in [Action::"read"], resource == Secret::"acme|keyward+kv2://secret/app/db" );"#,
     ),
     (r#"{"principal":null}"#, r#"the policy has no `principal`"#),
-    (r#"{"principals":["user:a","user:b"]}"#, r#"`principal` stands beside `principals`: one is enough"#),
+    (r#"{"principals":["user:a","user:b"]}"#, r#"`principal` and `principals` are both set: use only one"#),
     (
         r#"{"principal":null,"principals":["user:a","user:b"],"resources":["x","y"]}"#,
         r#"permit( principal == User::"acme|a", action in [Action::"read"], resource == Secret::"acme|keyward+kv2://secret/x" );
@@ -233,17 +233,14 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
         r#"{"actions":["secrets:read-metadata","secrets:owner-update"]}"#,
         r#"permit( principal == User::"acme|alice", action in [Action::"read_metadata",Action::"owner_update"], resource == Secret::"acme|keyward+kv2://secret/app/db" );"#,
     ),
-    (
-        r#"{"actions":["secrets:*"]}"#,
-        r#"`secrets:*` is every action, which only a `deny` may name: name those that are needed"#,
-    ),
+    (r#"{"actions":["secrets:*"]}"#, r#"`secrets:*` is only allowed on a `deny`: list the actions that are needed"#),
     (
         r#"{"actions":["secrets:*"],"effect":"deny","resources":["*"]}"#,
         r#"forbid( principal == User::"acme|alice", action in [Action::"read",Action::"read_metadata",Action::"list",Action::"write",Action::"rotate",Action::"promote",Action::"delete",Action::"undelete",Action::"destroy",Action::"owner_update",Action::"administer",Action::"use",Action::"issue_lease",Action::"renew_lease",Action::"revoke_lease",Action::"break_glass"], resource in Tenant::"acme" );"#,
     ),
     (
         r#"{"actions":["secrets:policy-read"]}"#,
-        r#"`secrets:policy-read` is unknown: there are `secrets:` and read, read-metadata, list, write, rotate, promote, delete, undelete, destroy, owner-update, administer, use, issue-lease, renew-lease, revoke-lease, break-glass"#,
+        r#"`secrets:policy-read` is unknown: expected `secrets:` and one of read, read-metadata, list, write, rotate, promote, delete, undelete, destroy, owner-update, administer, use, issue-lease, renew-lease, revoke-lease, break-glass"#,
     ),
     (r#"{"actions":["read"]}"#, r#"`read`: expected `secrets:` and an action, such as `secrets:read`"#),
     (r#"{"actions":[]}"#, r#"`actions` is an empty list"#),
@@ -286,13 +283,13 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
     ),
     (
         r#"{"resources":["app/db?version=3"]}"#,
-        r#"`app/db?version=3`: a policy is about all versions; see `aliases` and `versionPinned`"#,
+        r#"`app/db?version=3`: a policy applies to all versions; see `aliases` and `versionPinned`"#,
     ),
     (
         r#"{"resources":["app/*/db"]}"#,
         r#"`app/*/db`, read as `keyward+kv2://secret/app/*/db`: the URI has a wildcard where none may stand: name one secret"#,
     ),
-    (r#"{"resources":["app/"]}"#, r#"`app/` is a folder: write `app/*` for all below it"#),
+    (r#"{"resources":["app/"]}"#, r#"`app/` is a folder: write `app/*` for its contents"#),
     (
         r#"{"resources":["../db"]}"#,
         r#"`../db`, read as `keyward+kv2://secret/../db`: the URI has a mount with other characters than a-z 0-9 - _, or a segment that is empty, relative or holds a slash"#,
@@ -301,15 +298,15 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
     (r#"{"id":"Upper"}"#, r#"`Upper`: an id is 1 to 63 of a-z, 0-9 and -, and does not begin with `guard`"#),
     (
         r#"{"id":7,"effect":"maybe","extra":1}"#,
-        r#"`id`: expected a text in quotes; `effect`: expected `allow` or `deny`; `extra` is unknown here: there are `id`, `effect`, `principal`, `principals`, `actions`, `resources`, `conditions`, `grant`, `obligations` and `description`"#,
+        r#"`id`: expected a string; `effect`: expected `allow` or `deny`; `extra` is unknown here: the valid names are `id`, `effect`, `principal`, `principals`, `actions`, `resources`, `conditions`, `grant`, `obligations` and `description`"#,
     ),
     (
         r#"{"conditions":{"colour":"red","mfa":"yes","purpose":[]}}"#,
-        r#"`colour` is unknown here: there are `sourceCluster`, `mfa`, `mfaMaxAgeSeconds`, `ticketRequired`, `sourceIp`, `purpose`, `channel`, `senderBinding`, `keys`, `versionPinned`, `aliases`, `notBefore`, `notAfter`, `timeOfDay`, `destination`, `classificationMax`, `approvals` and `maxDurationMinutes`; `mfa`: expected true or false, without quotes; `purpose` is an empty list"#,
+        r#"`colour` is unknown here: the valid names are `sourceCluster`, `mfa`, `mfaMaxAgeSeconds`, `ticketRequired`, `sourceIp`, `purpose`, `channel`, `senderBinding`, `keys`, `versionPinned`, `aliases`, `notBefore`, `notAfter`, `timeOfDay`, `destination`, `classificationMax`, `approvals` and `maxDurationMinutes`; `mfa`: expected true or false, without quotes; `purpose` is an empty list"#,
     ),
     (
         r#"{"conditions":{"timeOfDay":{"start":"08:00","end":"08:00"}}}"#,
-        r#"`timeOfDay` starts when it ends: leave it out for the whole day"#,
+        r#"`timeOfDay` has the same start and end: omit it for the whole day"#,
     ),
     (
         r#"{"conditions":{"timeOfDay":{"start":"8:00"}}}"#,
@@ -317,20 +314,20 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
     ),
     (
         r#"{"conditions":{"notBefore":"2027-01-01T00:00:00Z","notAfter":"2026-01-01T00:00:00Z"}}"#,
-        r#"`notAfter` is not later than `notBefore`"#,
+        r#"`notAfter` must be later than `notBefore`"#,
     ),
     (
         r#"{"conditions":{"sourceIp":["10.0.0.0/33","::ffff:10.0.0.1"]}}"#,
-        r#"`10.0.0.0/33` is no network: write it as `10.0.0.0/8` or `2001:db8::/32`"#,
+        r#"`10.0.0.0/33` is not a valid network: write it as `10.0.0.0/8` or `2001:db8::/32`"#,
     ),
     (r#"{"conditions":{"destination":{}}}"#, r#"`destination` is empty: name `hosts`, `ports` or `connectors`"#),
     (
         r#"{"conditions":{"destination":{"hosts":["*.stripe.com"]}}}"#,
-        r#"`*.stripe.com` is no exact host name in lower case"#,
+        r#"`*.stripe.com` is not an exact host name in lower case"#,
     ),
     (
         r#"{"effect":"deny","grant":{"maxUses":1},"obligations":[]}"#,
-        r#"`grant` stands on a `deny`, which grants nothing; `obligations` stands on a `deny`, which grants nothing"#,
+        r#"`grant` is not allowed on a `deny`, which grants nothing; `obligations` is not allowed on a `deny`, which grants nothing"#,
     ),
     (
         r#"{"grant":{"ttlSeconds":0,"maxUses":1.5,"revalidate":"daily","renewable":"no"}}"#,
@@ -338,12 +335,12 @@ permit( principal == User::"acme|b", action in [Action::"read"], resource == Sec
     ),
     (
         r#"{"obligations":[{"type":"custom"},{"type":"x","properties":{"n":0.5}}]}"#,
-        r#"an obligation has a `type` and `properties`, an object; numbers in `properties` are whole"#,
+        r#"an obligation needs a `type` and a `properties` object; numbers in `properties` must be integers"#,
     ),
 ];
 
 #[test]
-fn policies_become_what_they_say_or_are_refused() {
+fn policies_compile_to_expected_cedar_or_error() {
     let mut wrong = Vec::new();
     for (members, expected) in POLICIES {
         let found = written(&serde_json::from_str(members).unwrap());

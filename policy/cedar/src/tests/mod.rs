@@ -1,4 +1,4 @@
-//! What the rules decide, and what documents are refused.
+//! Tests of rule evaluation and document validation.
 
 mod conformance;
 

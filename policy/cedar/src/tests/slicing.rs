@@ -1,4 +1,4 @@
-//! What the index leaves out can neither decide nor fail: decisions are those of Cedar over the whole set.
+//! Checks that rules skipped by the index can neither decide nor fail: decisions equal Cedar's over the whole set.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
 
 const SETS: usize = 40;
 const RULES: usize = 25;
-/// Asked of each set, out of as many as there are.
+/// Requests per rule set, drawn from `CASES` generated ones.
 const QUESTIONS: usize = 260;
 const CASES: usize = 2000;
 
@@ -96,7 +96,7 @@ impl Dice {
 }
 
 #[test]
-fn a_slice_decides_as_the_whole_set() {
+fn indexed_decisions_match_full_evaluation() {
     let dice = Dice(SeededEntropy::new(17));
     let cases: Vec<_> = (0..CASES).filter_map(|_| question(&dice)).collect();
     for case in cases.iter().step_by(20) {
@@ -131,7 +131,7 @@ fn a_slice_decides_as_the_whole_set() {
                 Answer::Deny => Effect::Forbid,
             };
             if effect == Effect::PolicyError && whole.decision() == Answer::Allow {
-                reasons.clear(); // Permits do not refuse.
+                reasons.clear(); // Permits never determine a denial.
             }
             let found = (
                 decision.effect,
@@ -143,7 +143,7 @@ fn a_slice_decides_as_the_whole_set() {
             seen[effect as usize] += 1;
         }
     }
-    assert!(asked >= 10_000 && seen.iter().all(|times| *times > 100), "{asked} questions, by effect {seen:?}");
+    assert!(asked >= 10_000 && seen.iter().all(|times| *times > 100), "{asked} requests, by effect {seen:?}");
 }
 
 fn rule(dice: &Dice, n: usize) -> Option<Arc<Compiled>> {
@@ -153,7 +153,7 @@ fn rule(dice: &Dice, n: usize) -> Option<Arc<Compiled>> {
     read(Language::Cedar, &text).ok()
 }
 
-/// `None`: the schema knows no such question.
+/// Generates a request, or `None` if it does not match the schema.
 fn question(dice: &Dice) -> Option<Case> {
     let principal = Principal {
         kind: dice.one(&[PrincipalKind::User, PrincipalKind::Workload]),
