@@ -1,6 +1,6 @@
-//! What rules ask of a secret: how sensitive it is, whose it is, and whether anybody may read it.
+//! Secret attributes that policy rules can test: classification, owner and whether the value may be read.
 //!
-//! These stand in the record itself. The custom metadata has labels of the same names, which say nothing to rules.
+//! They are stored in the record itself. Custom metadata keys of the same names have no effect on rules.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 pub struct Attributes {
     /// From 0 (public) to [`Attributes::CLASSIFICATION_MAX`] (critical).
     pub classification: u8,
-    /// The team that it belongs to.
+    /// The team that owns the secret.
     pub owner_team: Option<String>,
-    /// The value may be used by the server and is read by nobody.
+    /// If set, the server may use the value but no caller can read it.
     pub egress_only: bool,
 }
 
 impl Attributes {
-    /// Of a secret for which nobody set any.
+    /// The attributes of a secret for which none were set.
     pub const UNSET: Self = Self { classification: 2, owner_team: None, egress_only: false };
     /// The highest classification.
     pub const CLASSIFICATION_MAX: u8 = 4;

@@ -1,7 +1,7 @@
-//! Who changed a secret: what is kept of a caller, and how it is stored beside the record.
+//! Attribution of changes to a secret: the caller details that are recorded, and how they are stored.
 //!
-//! Reads of values are frequent and need none of this. It therefore lies behind the record in the same row, where
-//! [`SecretRecord::decode_unattributed`] does not look.
+//! Value reads are frequent and do not need attributions, so these follow the record in the same row, where
+//! [`SecretRecord::decode_unattributed`] skips them.
 
 use std::sync::Arc;
 
@@ -10,51 +10,52 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Deletion, SecretRecord, Status};
 
-/// The longest name of a caller that is kept, in bytes. It is stored with each secret that the caller changes.
+/// Maximum length of a caller's name, in bytes. The name is stored with each secret that the caller changes.
 pub const ACTOR_BYTES_MAX: usize = 256;
-/// How many of the last attributions are compared with the next one to be stored. More would make the encoding of a secret
-/// with thousands of versions slow; a repetition costs a few bytes.
+/// Number of recent attributions searched for a duplicate when encoding. A larger window would slow the encoding of a
+/// secret with thousands of versions; a duplicate costs only a few bytes.
 const COMPARED: usize = 16;
 
-/// Who did something, and what it was.
+/// The caller and the operation behind a change.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Attribution {
     /// The display name of the caller's token.
     pub actor: Box<str>,
-    /// Whom a count of clients takes the caller for.
+    /// The caller's identity for client counting.
     pub client: Client,
-    /// What was done.
+    /// The operation performed.
     pub deed: Deed,
 }
 
-/// Whom a count of clients takes a caller for.
+/// A caller's identity for client counting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Client {
     /// The entity of the token.
     Entity(Id),
-    /// A token without an entity: all with the same policies are one client. A digest of their names.
+    /// A token without an entity, identified by a digest of its policy names: tokens with the same policies are one
+    /// client.
     Policies(Id),
 }
 
-/// What a caller did, by the name that Vault gives the request.
+/// An operation on a secret, named as Vault names the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Deed {
     /// The first write.
     Create,
-    /// Any later one, and a deletion by `POST`.
+    /// Any later write, or a deletion by `POST`.
     Update,
     /// A patch of the value or of the settings.
     Patch,
     /// A deletion.
     Delete,
-    /// A deletion taken back.
+    /// The reversal of a deletion.
     Undelete,
-    /// The value of a version erased.
+    /// The erasure of a version's value.
     Destroy,
 }
 
 impl Attribution {
-    /// What `actor` did; a longer name than [`ACTOR_BYTES_MAX`] is cut.
+    /// Creates an attribution, truncating `actor` to [`ACTOR_BYTES_MAX`].
     pub fn new(actor: &str, client: Client, deed: Deed) -> Self {
         let actor = actor.get(..actor.floor_char_boundary(ACTOR_BYTES_MAX)).unwrap_or_default();
         Self { actor: actor.into(), client, deed }
@@ -62,7 +63,7 @@ impl Attribution {
 }
 
 impl Client {
-    /// The text that stands for it: a UUID, or hex digits.
+    /// Returns the client ID: a UUID for an entity, hex digits otherwise.
     pub fn id(self) -> String {
         match self {
             Self::Entity(id) => id.to_uuid(),
@@ -72,7 +73,7 @@ impl Client {
 }
 
 impl Deed {
-    /// The word on the wire.
+    /// Returns the name used in responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Create => "create",
@@ -86,10 +87,10 @@ impl Deed {
 }
 
 impl SecretRecord {
-    /// Notes who made this record of the one `before`. `None`: nobody knows.
+    /// Attributes the differences from `before` to `by`; `None` means the caller is unknown.
     ///
-    /// As in Vault, a destroyed version does not count as an update of the secret. Neither does a move of an alias other than
-    /// `current`.
+    /// As in Vault, destroying a version does not count as an update of the secret. Neither does moving an alias other
+    /// than `current`.
     pub fn attribute(&mut self, before: &Self, by: Option<Arc<Attribution>>) {
         let mut updated = self.metadata_version != before.metadata_version
             || self.attributes != before.attributes
@@ -97,7 +98,7 @@ impl SecretRecord {
         for version in &mut self.versions {
             let Some(earlier) = before.version(version.number) else { continue };
             if version.deletion != earlier.deletion {
-                // A version that `delete_version_after` had deleted before keeps the time of that, and is nobody's.
+                // A version already deleted by `delete_version_after` retains that time and gets no attribution.
                 let deleted =
                     matches!(version.deletion, Deletion::Done(_)) && version.deletion.time() != earlier.deletion.time();
                 version.deleted_by = by.clone().filter(|_| deleted);
@@ -120,17 +121,17 @@ impl SecretRecord {
     }
 }
 
-/// The attributions of a record as stored: each once, and where it belongs by its place in the list. 0 is none, 1 the first.
+/// The stored form of a record's attributions: a deduplicated list, and 1-based indexes into it. Index 0 means none.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Stored<A> {
     attributions: Vec<A>,
     last_updated_by: usize,
-    /// For each version of the record: created, deleted, destroyed by.
+    /// For each version of the record: the indexes of `created_by`, `deleted_by` and `destroyed_by`.
     versions: Vec<[usize; 3]>,
 }
 
 impl<'a> Stored<&'a Attribution> {
-    /// Those of `record`; `None` if there are none.
+    /// Collects the attributions of `record`, or returns `None` if it has none.
     pub(super) fn of(record: &'a SecretRecord) -> Option<Self> {
         if !record.is_attributed() {
             return None;
@@ -147,7 +148,7 @@ impl<'a> Stored<&'a Attribution> {
 }
 
 impl Stored<Attribution> {
-    /// Puts them into the record that they were stored with; `None` if they belong to another.
+    /// Restores the attributions into the record they were stored with. Returns `None` if they do not match the record.
     pub(super) fn restore(self, record: &mut SecretRecord) -> Option<()> {
         let attributions: Vec<_> = self.attributions.into_iter().map(Arc::new).collect();
         let find = |place: usize| match place.checked_sub(1) {
@@ -167,7 +168,7 @@ impl Stored<Attribution> {
     }
 }
 
-/// The place of `by` in the list, where it is added if it is not among the last ones.
+/// Returns the 1-based index of `by` in the list, appending it unless it is among the most recent entries.
 fn place<'a>(attributions: &mut Vec<&'a Attribution>, by: Option<&'a Attribution>) -> usize {
     let Some(by) = by else { return 0 };
     let skipped = attributions.len().saturating_sub(COMPARED);
@@ -179,7 +180,8 @@ fn place<'a>(attributions: &mut Vec<&'a Attribution>, by: Option<&'a Attribution
     attributions.len()
 }
 
-/// The byte of a stored version where its author was to be: an optional text that no release ever wrote.
+/// Placeholder for the byte that a stored version reserved for its author: an optional string that no release ever
+/// wrote.
 pub(super) mod unused {
     use super::{Deserialize, Deserializer, Serializer};
 

@@ -1,4 +1,4 @@
-//! What is set for a whole KV v2 mount.
+//! Mount-wide KV v2 configuration.
 
 use keyward_model::Timestamp;
 use keyward_wire::fields::Params;
@@ -6,23 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use super::{Deletion, KvError, SecretRecord};
 
-/// Versions kept where neither mount nor key says how many.
+/// Number of versions retained if neither the mount nor the key sets a limit.
 const VERSIONS_DEFAULT: u32 = 10;
 
-/// The `config` of a mount. The default is what a new mount has.
+/// The `config` of a mount. New mounts start with the default.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct KvConfig {
-    /// Versions kept of each key; 0 is the default of 10.
+    /// Number of versions retained per key; 0 means the default of 10.
     pub max_versions: u32,
-    /// Whether every data write must bring `cas`.
+    /// Whether every data write must include `cas`.
     pub cas_required: bool,
-    /// Whether every metadata write must bring `metadata_cas`.
+    /// Whether every metadata write must include `metadata_cas`.
     pub metadata_cas_required: bool,
-    /// Seconds until a new version is deleted; 0 is never, -1 switches deletion off for the keys, too.
+    /// Seconds until a new version is deleted. 0 means never; -1 also overrides the keys' own settings.
     pub delete_version_after: i64,
 }
 
-/// The fields a request to `config` gives; the others stay.
+/// The fields set by a request to `config`. Fields that are `None` are left unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ConfigChange {
     /// See [`KvConfig::max_versions`].
@@ -51,7 +51,7 @@ impl ConfigChange {
 }
 
 impl KvConfig {
-    /// The config after `change`.
+    /// Returns the config with `change` applied.
     #[must_use]
     pub fn with(self, change: ConfigChange) -> Self {
         Self {
@@ -62,7 +62,8 @@ impl KvConfig {
         }
     }
 
-    /// How many versions of `record` are kept: the larger of key and mount, as OpenBao has it (not the key's word).
+    /// Returns how many versions of `record` are retained: the larger of the key's and the mount's limits, as in
+    /// OpenBao (the key's limit does not take precedence).
     pub(super) fn versions_kept(&self, record: &SecretRecord) -> u64 {
         match self.max_versions.max(record.max_versions) {
             0 => u64::from(VERSIONS_DEFAULT),
@@ -70,8 +71,8 @@ impl KvConfig {
         }
     }
 
-    /// When a version of `record` that is written or undeleted at `now` will be deleted: after the smaller of the two
-    /// durations that are set, and never if the mount switches it off.
+    /// Returns the scheduled deletion of a version of `record` written or undeleted at `now`: after the shorter of the
+    /// mount's and the key's durations, where set, and never if the mount disables deletion.
     pub(super) fn deletion(&self, record: &SecretRecord, now: Timestamp) -> Deletion {
         if self.delete_version_after < 0 {
             return Deletion::None;
@@ -81,7 +82,7 @@ impl KvConfig {
     }
 }
 
-/// The parameter `max_versions`.
+/// Reads the `max_versions` parameter.
 pub(super) fn max_versions(params: &Params<'_>) -> Result<Option<u32>, KvError> {
     let given = params.int("max_versions")?;
     given.map(|n| u32::try_from(n).map_err(|_| KvError::MaxVersionsRange(n))).transpose()
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_given_changes() {
+    fn omitted_fields_are_unchanged() {
         let all = change("max_versions=3&cas_required=true&delete_version_after=3h25m19s").unwrap();
         let config = KvConfig::default().with(all);
         let expected = KvConfig {
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_window_and_the_shorter_life_win() {
+    fn larger_max_versions_and_shorter_lifetime_win() {
         for (mount, key, kept) in [(0, 0, 10), (3, 0, 3), (0, 3, 3), (5, 2, 5), (2, 5, 5)] {
             let config = KvConfig { max_versions: mount, ..KvConfig::default() };
             let mut record = SecretRecord::new(Id::ZERO, Timestamp(0));

@@ -1,4 +1,4 @@
-//! A secret that another store kept, as a record of ours: same numbers, times and settings.
+//! Converts a secret from an external store into a record, preserving version numbers, timestamps and settings.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,18 @@ use keyward_model::{Id, Timestamp};
 
 use super::{Deletion, SecretRecord, Status, Version};
 
-/// What another store says of a secret.
+/// A secret's metadata as reported by an external store.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Imported {
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When it last changed.
+    /// Time of the last change.
     pub updated: Timestamp,
-    /// What an unversioned read gets; 0 if there is none.
+    /// The version that an unversioned read returns; 0 if there is none.
     pub current: u64,
     /// See [`SecretRecord::oldest`].
     pub oldest: u64,
-    /// The versions that are left, by ascending number.
+    /// The remaining versions, in ascending order.
     pub versions: Vec<ImportedVersion>,
     /// See [`SecretRecord::max_versions`].
     pub max_versions: u32,
@@ -33,23 +33,24 @@ pub struct Imported {
     pub custom_metadata: BTreeMap<String, String>,
 }
 
-/// What another store says of a version, and what became of its value.
+/// A version's metadata as reported by an external store, and the local blob of its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ImportedVersion {
-    /// Its number.
+    /// The version number.
     pub number: u64,
-    /// When it was written.
+    /// Creation time.
     pub created: Timestamp,
-    /// Since when it is deleted, or when it will be.
+    /// Deletion time, past or scheduled.
     pub deletion: Option<Timestamp>,
-    /// Whether its value is gone for good.
+    /// Whether the value is permanently destroyed.
     pub destroyed: bool,
-    /// Where its value lies here. Without one the version is destroyed.
+    /// The local blob that holds the value. A version without one is treated as destroyed.
     pub blob: Option<u64>,
 }
 
 impl SecretRecord {
-    /// The record of a secret that another store kept until `now`. The next write gets the number that it would get there.
+    /// Builds the record of a secret imported at `now`. The next write gets the version number it would have got in the
+    /// external store.
     pub fn imported(id: Id, secret: Imported, now: Timestamp) -> Self {
         let current = secret.current;
         let versions: Vec<_> = secret.versions.into_iter().map(|version| version.as_ours(current, now)).collect();
@@ -78,7 +79,8 @@ impl SecretRecord {
 }
 
 impl ImportedVersion {
-    /// Where its value lies here, if it does: versions do not change, but a secret may have been made anew.
+    /// Returns the local blob that already holds this version's value, if any. Versions are immutable, but the secret
+    /// may have been recreated, so the creation time must match too.
     pub fn blob_in(&self, known: Option<&SecretRecord>) -> Option<u64> {
         let known = known?.version(self.number)?;
         (known.created == self.created && known.status != Status::Destroyed).then_some(known.blob)
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_was_not_given_is_gone() {
+    fn version_without_value_is_destroyed() {
         let versions = vec![version(4, Some(1)), version(6, None), version(7, Some(2))];
         let secret = Imported { current: 7, oldest: 3, versions, ..Imported::default() };
         let mut record = SecretRecord::imported(Id::ZERO, secret, NOW);

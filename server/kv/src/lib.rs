@@ -1,8 +1,9 @@
-//! KV v2 as pure functions: what a secret's metadata record says, how each operation changes it, and how it is shown.
+//! KV v2 as pure functions: a secret's metadata record, the operations that change it, and its JSON rendering.
 //!
-//! No I/O, no clock, no keys: the barrier reads and opens a record, asks here what becomes of it, seals and submits.
-//! The rules are Vault's for the compatible face and those of the native lifecycle (statuses, aliases) for the other;
-//! both work on one record, so a secret made by either is the same object in the other.
+//! There is no I/O, clock or key material here: the barrier reads and decrypts a record, calls this crate to update it,
+//! then encrypts and submits it. The Vault-compatible API follows Vault's rules and the native API follows the native
+//! lifecycle (statuses, aliases). Both use the same record, so a secret created through one is the same object in the
+//! other.
 
 mod record;
 
@@ -40,7 +41,7 @@ pub use versions::{NewVersion, Written, cas_parameter};
 
 use keyward_wire::fields::FieldError;
 
-/// Why the compatible face refuses a request. The text is the caller's answer; the status is 400.
+/// An error of the Vault-compatible API. The message is returned to the caller with status 400.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KvError {
     /// A parameter of the wrong type.
@@ -49,22 +50,22 @@ pub enum KvError {
     /// `options.cas` is not a whole number.
     #[error("error parsing check-and-set parameter")]
     CasUnreadable,
-    /// `cas_required`, and none came.
+    /// `cas_required` is set and the request has no `cas`.
     #[error("check-and-set parameter required for this call")]
     CasRequired,
     /// `options.cas` is not the current version.
     #[error("check-and-set parameter did not match the current version")]
     CasMismatch,
-    /// `metadata_cas_required`, and none came.
+    /// `metadata_cas_required` is set and the request has no `metadata_cas`.
     #[error("metadata check-and-set parameter required for this call")]
     MetadataCasRequired,
-    /// A new key's metadata can only be expected to be at 0.
+    /// `metadata_cas` is not 0 for a new key.
     #[error("metadata_cas must be 0 when creating new metadata")]
     MetadataCasNotZero,
     /// `metadata_cas` is not the current version of the metadata.
     #[error("metadata check-and-set parameter does not match the current version")]
     MetadataCasMismatch,
-    /// `custom_metadata` breaks its limits; the whole text.
+    /// `custom_metadata` exceeds its limits. Holds the complete message.
     #[error("{0}")]
     CustomMetadata(String),
     /// `max_versions` is out of range.

@@ -1,22 +1,23 @@
-//! Aliases and statuses: the native life of a version.
+//! The native version lifecycle: aliases and statuses.
 //!
-//! Every method changes nothing when it refuses. Who may do what, reasons and tickets are the caller's business.
+//! A method that returns an error leaves the record unchanged. Authorisation, reasons and tickets are the caller's
+//! responsibility.
 
 use keyward_model::Timestamp;
 pub use keyward_model::secret_uri::is_alias;
 
 use super::{KvConfig, SecretRecord, Status};
 
-/// Custom aliases a secret may have.
+/// Maximum number of custom aliases per secret.
 pub const ALIASES_MAX: usize = 8;
 
-/// Why an event of the life cycle is refused.
+/// The reason a lifecycle operation was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LifecycleError {
     /// No version has that number.
     #[error("no version {0}")]
     VersionNotFound(u64),
-    /// The version is in a state that does not allow it.
+    /// The version's status does not allow the operation.
     #[error("version is {}, which does not allow this", .0.name())]
     StateConflict(Status),
     /// The version is soft-deleted.
@@ -28,10 +29,10 @@ pub enum LifecycleError {
     /// The alias does not point where the caller expects.
     #[error("alias does not point to the expected version")]
     AliasMismatch {
-        /// Where it points.
+        /// The version that the alias points to.
         actual: Option<u64>,
     },
-    /// `current` and `previous` are kept by the system.
+    /// `current` and `previous` are managed by the server.
     #[error("alias is reserved")]
     AliasReserved,
     /// Not 1 to 32 of `a-z 0-9 -`, beginning with a letter and not ending with `-`; or `latest`.
@@ -40,45 +41,45 @@ pub enum LifecycleError {
     /// No such alias.
     #[error("no such alias")]
     AliasNotFound,
-    /// There are [`ALIASES_MAX`] custom aliases.
+    /// The secret already has [`ALIASES_MAX`] custom aliases.
     #[error("a secret has at most {ALIASES_MAX} custom aliases; remove one first")]
     TooManyAliases,
-    /// The version must be kept for a while yet.
+    /// The version's retention period has not ended.
     #[error("version may be destroyed from {until} on")]
     Retained {
-        /// From when on it may be destroyed.
+        /// The earliest time at which it may be destroyed.
         until: Timestamp,
     },
 }
 
-/// What the caller believes of an alias it moves.
+/// The expected state of an alias, for check-and-set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Expected {
-    /// Where it points; `None`: it does not exist.
+    /// The expected version; `None` if the alias is expected not to exist.
     pub version: Option<u64>,
-    /// Its revision, if the caller has seen one.
+    /// The expected revision, if the caller has read one.
     pub revision: Option<u64>,
 }
 
-/// What becomes of the version that a promotion takes the place of.
+/// The new status of the version that a promotion replaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Demote {
-    /// `PREVIOUS`, and `DISABLED` from the given moment on.
+    /// `PREVIOUS`, then `DISABLED` from the given time, if any.
     Previous(Option<Timestamp>),
-    /// `DISABLED` at once: it is compromised.
+    /// `DISABLED` immediately, because it is compromised.
     Disable,
 }
 
-/// How hard to disable.
+/// Whether the current version may be disabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Disable {
-    /// Not what `current` points to.
+    /// Rejects the version that `current` points to.
     Ordinary,
-    /// That, too: unversioned reads answer with a refusal until another version is promoted.
+    /// Allows the current version too. Unversioned reads then fail until another version is promoted.
     Emergency,
 }
 
-/// What is deleted or brought back.
+/// The target of a soft delete or undelete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
     /// One version.
@@ -88,12 +89,13 @@ pub enum Scope {
 }
 
 impl SecretRecord {
-    /// Points `current` to a `PENDING` or `PREVIOUS` version. Of two callers that expect the same, one wins.
+    /// Points `current` to a `PENDING` or `PREVIOUS` version. If two callers pass the same `expected`, only one
+    /// succeeds.
     ///
     /// Promoting the current version again does nothing.
     ///
     /// # Errors
-    /// [`LifecycleError`]: mismatch first, then unknown, then the state.
+    /// [`LifecycleError`], checked in this order: alias mismatch, unknown version, status.
     pub fn promote(
         &mut self,
         number: u64,
@@ -153,7 +155,7 @@ impl SecretRecord {
         Ok(())
     }
 
-    /// Removes `next` or a custom alias. The version stays as it is; who aborts a rotation disables it afterwards.
+    /// Removes `next` or a custom alias. The version is unchanged; to abort a rotation, disable it afterwards.
     ///
     /// # Errors
     /// [`LifecycleError`]
@@ -172,7 +174,7 @@ impl SecretRecord {
         Ok(())
     }
 
-    /// Makes a version one that is never returned. A disabled one stays as it is.
+    /// Disables a version so that it is never returned. Does nothing if it is already disabled.
     ///
     /// # Errors
     /// [`LifecycleError`]
@@ -191,7 +193,7 @@ impl SecretRecord {
         Ok(())
     }
 
-    /// Takes back a disabling: `PREVIOUS`, or `CURRENT` where `current` still points to the version.
+    /// Re-enables a disabled version. It becomes `CURRENT` if `current` still points to it, otherwise `PREVIOUS`.
     ///
     /// # Errors
     /// [`LifecycleError`]
@@ -208,8 +210,8 @@ impl SecretRecord {
         Ok(())
     }
 
-    /// Destroys a `DISABLED` version, or a `PENDING` one that no alias holds, once it has been kept for `retention_s`
-    /// seconds (since it was disabled, or made). Gives the blob to erase; `None` if it was destroyed before.
+    /// Destroys a `DISABLED` version, or a `PENDING` one that no alias points to, once `retention_s` seconds have
+    /// passed since it was disabled or created. Returns the blob to erase, or `None` if it was already destroyed.
     ///
     /// # Errors
     /// [`LifecycleError`]
@@ -225,7 +227,7 @@ impl SecretRecord {
             Status::Destroyed => return Ok(None),
             Status::Pending if held => return Err(LifecycleError::Referenced),
             Status::Pending => version.created,
-            // A version whose time ran out is still written down as `PREVIOUS`.
+            // A version past its `disable_after` is still stored as `PREVIOUS`.
             Status::Disabled => version.disabled_at.or(version.disable_after).unwrap_or(version.created),
             status @ (Status::Current | Status::Previous) => return Err(LifecycleError::StateConflict(status)),
         };
@@ -237,7 +239,7 @@ impl SecretRecord {
         Ok(Some(version.blob))
     }
 
-    /// Soft-deletes: the current version only together with the whole secret.
+    /// Soft-deletes a version or the whole secret. The current version can only be deleted with the whole secret.
     ///
     /// # Errors
     /// [`LifecycleError`]
@@ -260,7 +262,7 @@ impl SecretRecord {
         Ok(())
     }
 
-    /// Takes back a soft deletion; `delete_version_after` counts anew from now.
+    /// Reverses a soft deletion. `delete_version_after` restarts from `now`.
     ///
     /// # Errors
     /// [`LifecycleError`]

@@ -23,16 +23,16 @@ pub enum Verb {
     Patch,
 }
 
-/// What becomes of the custom metadata.
+/// A change to the custom metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CustomMetadata {
-    /// This and nothing else.
+    /// Replaces the whole map.
     Replace(BTreeMap<String, String>),
-    /// These are set, those with `None` removed, the others stay.
+    /// Sets the given entries, removes those that are `None` and leaves the rest.
     Merge(BTreeMap<String, Option<String>>),
 }
 
-/// The fields a request to `metadata/` gives; the others stay.
+/// The fields set by a request to `metadata/`. Fields that are `None` are left unchanged.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct MetadataChange {
     /// See [`SecretRecord::max_versions`].
@@ -68,12 +68,13 @@ impl MetadataChange {
         Ok(change)
     }
 
-    /// Whether no setting is given: such a request does nothing, and checks nothing.
+    /// Returns whether no setting is given. Such a request changes nothing and is not checked.
     pub fn is_empty(&self) -> bool {
         *self == Self { metadata_cas: self.metadata_cas, ..Self::default() }
     }
 
-    /// What to warn of: a key cannot lift what its mount demands.
+    /// Returns a warning for each check-and-set requirement of the mount that the change tries to turn off, which a key
+    /// cannot do.
     pub fn warnings(&self, config: &KvConfig) -> Vec<&'static str> {
         let mut warnings = Vec::new();
         if config.cas_required && self.cas_required == Some(false) {
@@ -111,7 +112,7 @@ impl CustomMetadata {
         })
     }
 
-    /// The map after the change.
+    /// Returns `old` with the change applied.
     fn applied_to(&self, old: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, KvError> {
         let merged = match self {
             Self::Replace(new) => new.clone(),
@@ -132,7 +133,7 @@ impl CustomMetadata {
 }
 
 impl SecretRecord {
-    /// A new secret with settings and no version. The caller has checked that `change` is not empty.
+    /// Creates a secret with settings and no versions. The caller must have checked that `change` is not empty.
     ///
     /// # Errors
     /// [`KvError::MetadataCasRequired`], [`KvError::MetadataCasNotZero`], [`KvError::CustomMetadata`].
@@ -217,7 +218,7 @@ fn invalid(why: &str) -> KvError {
     KvError::CustomMetadata(format!("custom_metadata validation failed: {why}"))
 }
 
-/// Several refusals in one text, as Go's multierror prints them.
+/// Combines several errors into one message, formatted like Go's multierror.
 fn collected(errors: &[String]) -> KvError {
     let count = errors.len();
     let head = if count == 1 { "1 error occurred:".to_owned() } else { format!("{count} errors occurred:") };

@@ -5,30 +5,30 @@ use std::collections::BTreeMap;
 use keyward_model::SecretBytes;
 use keyward_wire::json::{Kind, NodeId, Tape};
 
-/// A stored value or a patch that is not one JSON value: neither can be after the checks at the door.
+/// The stored value or the patch is not a single JSON value. Request validation should make this impossible.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("value of a secret is not JSON; restore the database from a backup")]
 pub struct Malformed;
 
-/// What is still to be written, the next one last.
+/// Pending output. Steps are held on a stack, so the next one is last.
 enum Step {
-    /// Text as it is.
+    /// Literal text.
     Text(&'static str),
-    /// A part of the stored value, or a name in it, as it is, nulls included.
+    /// A value or member name from the stored value, copied verbatim, including nulls.
     Stored(NodeId),
-    /// The same of the patch.
+    /// A value or member name from the patch, copied verbatim, including nulls.
     Patch(NodeId),
     /// A part of the patch without the null members of its objects.
     Clean(NodeId),
-    /// An object of the stored value with an object of the patch.
+    /// An object of the stored value, to be merged with an object of the patch.
     Merge(NodeId, NodeId),
 }
 
-/// The value after the patch. Numbers, and all that the patch does not name, keep their text.
+/// Returns the patched value. Numbers, and everything the patch does not name, retain their original text.
 ///
-/// Null removes a member at any depth, in objects that are new and inside arrays, too, but for an array in the place of an
-/// object, which is taken as it is; objects merge, anything else replaces; nulls that were stored and are not named stay. A patch of `null` is the value `null`, and a stored `null` is
-/// patched as `{}`.
+/// Objects merge; anything else replaces. Null removes a member at any depth, including in new objects and inside
+/// arrays, except in an array that replaces an object, which is copied verbatim. Stored nulls that the patch does not
+/// name remain. A patch of `null` yields `null`, and a stored `null` is patched as `{}`.
 ///
 /// # Errors
 /// [`Malformed`]
@@ -53,7 +53,7 @@ pub fn merge(stored: &[u8], patch: &[u8]) -> Result<SecretBytes, Malformed> {
     Ok(out)
 }
 
-/// What a part of the patch does to a part of the stored value.
+/// Returns the step that applies patch node `new` to stored node `old`.
 fn over(stored: &Tape<'_>, old: NodeId, patch: &Tape<'_>, new: NodeId) -> Step {
     match (stored.kind(old), patch.kind(new)) {
         (Kind::Object, Kind::Object) => Step::Merge(old, new),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_openbao_was_seen_to_do() {
+    fn matches_observed_openbao_behaviour() {
         for (stored, patch, result) in [
             // add and change, remove, remove deep
             (r#"{"a":1,"b":{"x":1}}"#, r#"{"a":2,"n":"n"}"#, r#"{"a":2,"b":{"x":1},"n":"n"}"#),
@@ -142,14 +142,14 @@ mod tests {
             ("{}", r#"{"o":{"p":null}}"#, r#"{"o":{}}"#),
             ("{}", r#"{"list":[null,{"z":null}]}"#, r#"{"list":[null,{}]}"#),
             (r#"{"r":[1],"s":1}"#, r#"{"r":[{"z":null}],"s":[{"z":null}]}"#, r#"{"r":[{}],"s":[{}]}"#),
-            // but for a list in the place of an object
+            // except in a list that replaces an object
             (r#"{"r":{"q":1}}"#, r#"{"r":[{"z":null,"y":{"x":null}}]}"#, r#"{"r":[{"z":null,"y":{"x":null}}]}"#),
             (r#"{"r":{}}"#, r#"{"r":[null,[{"z":null}]]}"#, r#"{"r":[null,[{"z":null}]]}"#),
             (r#"{"n":null,"a":{"m":null}}"#, r#"{"a":{"x":1}}"#, r#"{"n":null,"a":{"m":null,"x":1}}"#),
             // the whole value
             (r#"{"a":1}"#, "null", "null"),
             ("null", r#"{"c":1,"d":null}"#, r#"{"c":1}"#),
-            // numbers and names keep their text; names are compared by what they mean
+            // numbers and names retain their text; names are compared after unescaping
             (
                 r#"{"big":12345678901234567890,"f":1.0}"#,
                 r#"{"e":1E5}"#,
@@ -162,12 +162,12 @@ mod tests {
     }
 
     #[test]
-    fn depth_costs_no_stack() {
+    fn deep_nesting_does_not_overflow_stack() {
         let deep = |inner: &str| format!("{}{inner}{}", "{\"a\":".repeat(9000), "}".repeat(9000));
         assert_eq!(merged(&deep("{\"b\":1}"), &deep("{\"b\":null,\"c\":2}")), deep("{\"c\":2}"));
     }
 
-    /// The rule in two lines of recursion.
+    /// A simple recursive reference implementation.
     fn naive(stored: &Value, patch: &Value) -> Value {
         let Value::Object(new) = patch else {
             return match patch {
@@ -205,13 +205,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agrees_with_the_rule(stored in object(), patch in object()) {
+        fn matches_reference_implementation(stored in object(), patch in object()) {
             let text = merged(&stored.to_string(), &patch.to_string());
             prop_assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), naive(&stored, &patch));
         }
 
         #[test]
-        fn rubbish_never_panics(a in "[\\[\\]{},:\"a1n]{0,20}", b in "[\\[\\]{},:\"a1n]{0,20}") {
+        fn arbitrary_input_never_panics(a in "[\\[\\]{},:\"a1n]{0,20}", b in "[\\[\\]{},:\"a1n]{0,20}") {
             drop(merge(a.as_bytes(), b.as_bytes()));
         }
     }

@@ -1,4 +1,4 @@
-//! The record of one secret: its versions, aliases and settings, as kept sealed in one row.
+//! The metadata record of a secret: its versions, aliases and settings, stored encrypted in one row.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,134 +9,136 @@ use serde::{Deserialize, Serialize};
 use super::Attributes;
 use super::attribution::{self, Attribution, Stored};
 
-/// The first byte of an encoded record. It changes with the layout.
+/// The first byte of an encoded record, which identifies the layout.
 ///
-/// In this one the record is followed by its attributes, then by who changed it.
+/// In this layout the record is followed by its attributes, then by its attributions.
 const FORMAT: u8 = 4;
-/// The layout before: the record is followed by who changed it.
+/// The previous layout: the record is followed by its attributions.
 const FORMAT_WITHOUT_ATTRIBUTES: u8 = 3;
-/// The layout before that: it ends with the record.
+/// The second layout: nothing follows the record.
 const FORMAT_UNATTRIBUTED: u8 = 2;
-/// The first layout: [`Deletion`] was an optional moment, whose bytes are those of `None` and `Due`.
+/// The first layout: [`Deletion`] was an optional timestamp, encoded the same as `None` and `Due`.
 const FORMAT_WITHOUT_DONE: u8 = 1;
 
 /// Everything about a secret but its values.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SecretRecord {
-    /// Drawn at creation: a secret that is removed and made anew has another.
+    /// Random ID assigned at creation. A secret that is removed and recreated gets a new one.
     pub id: Id,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
     /// When its data, settings or current version last changed.
     pub updated: Timestamp,
-    /// The highest version number ever given; the next version has the next one.
+    /// The highest version number assigned so far.
     pub newest: u64,
-    /// The lower end of the window that pruning left; 0 until the window was full for the first time.
+    /// The lower end of the version window after pruning; 0 until the window first fills.
     pub oldest: u64,
-    /// The versions that are left, by ascending number.
+    /// The remaining versions, in ascending order.
     pub versions: Vec<Version>,
     /// Names that point to versions.
     pub aliases: Aliases,
-    /// Versions kept; 0 leaves it to the mount.
+    /// Number of versions retained; 0 defers to the mount.
     pub max_versions: u32,
-    /// Whether every data write must bring `cas`.
+    /// Whether every data write must include `cas`.
     pub cas_required: bool,
-    /// Whether every metadata write must bring `metadata_cas`.
+    /// Whether every metadata write must include `metadata_cas`.
     pub metadata_cas_required: bool,
-    /// Seconds until a new version is deleted; 0 leaves it to the mount.
+    /// Seconds until a new version is deleted; 0 defers to the mount.
     pub delete_version_after: i64,
-    /// How often the settings were written.
+    /// Number of times the settings were written.
     pub metadata_version: u64,
-    /// The caller's own notes; empty is shown as `null`.
+    /// User-defined metadata; rendered as `null` if empty.
     pub custom_metadata: BTreeMap<String, String>,
-    /// Who last changed its data, settings or current version, or deleted a version or took that back.
+    /// Attribution of the last change to the data, settings or current version, or of the last delete or undelete.
     #[serde(skip)]
     pub last_updated_by: Option<Arc<Attribution>>,
-    /// What rules ask of it.
+    /// The attributes that policy rules can test.
     #[serde(skip, default = "unset")]
     pub attributes: Attributes,
 }
 
-/// One version. Its value is immutable and lies in a blob.
+/// One version. Its value is immutable and stored in a blob.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Version {
-    /// 1, 2, 3 …; never given twice while the secret lives.
+    /// The version number, starting at 1 and never reused while the secret exists.
     pub number: u64,
     /// The blob of the value; erased once the version is destroyed.
     pub blob: u64,
-    /// When it was written.
+    /// Creation time.
     pub created: Timestamp,
     /// Whether it is soft-deleted.
     pub deletion: Deletion,
-    /// Where it is in its life.
+    /// Lifecycle status.
     pub status: Status,
-    /// Of a `PREVIOUS` version: when it turns `DISABLED`.
+    /// For a `PREVIOUS` version: when it becomes `DISABLED`.
     pub disable_after: Option<Timestamp>,
-    /// Of a `DISABLED` version: since when it is.
+    /// For a `DISABLED` version: when it was disabled.
     pub disabled_at: Option<Timestamp>,
-    /// Who wrote it, if that is known.
+    /// Attribution of the write, if known.
     #[serde(with = "attribution::unused")]
     pub created_by: Option<Arc<Attribution>>,
-    /// Who soft-deleted it; `None` also if its time ran out.
+    /// Attribution of the soft deletion; `None` if unknown or if the version expired.
     #[serde(skip)]
     pub deleted_by: Option<Arc<Attribution>>,
-    /// Who destroyed it, if that is known.
+    /// Attribution of the destruction, if known.
     #[serde(skip)]
     pub destroyed_by: Option<Arc<Attribution>>,
 }
 
-/// Whether a version is soft-deleted. What somebody deleted is so from the commit on: the stamp of that may lie ahead of the
-/// clock that a read is judged by.
+/// The soft-deletion state of a version.
+///
+/// An explicit deletion takes effect at commit whatever its timestamp, because that may be ahead of the clock a read
+/// uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Deletion {
-    /// It is not.
+    /// Not deleted.
     None,
-    /// It is from this moment on, which may lie ahead.
+    /// Deleted from this time on, which may be in the future.
     Due(Timestamp),
-    /// It is, whatever a clock says; since this moment.
+    /// Deleted regardless of the clock. Holds the deletion time.
     Done(Timestamp),
 }
 
-/// Where a version is in its life. Soft deletion is a mark beside it.
+/// The lifecycle status of a version. Soft deletion is tracked separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Status {
-    /// Made, but not what `current` points to.
+    /// Written, but not yet promoted.
     Pending,
-    /// What `current` points to.
+    /// The version that `current` points to.
     Current,
     /// Superseded, still readable.
     Previous,
     /// Never returned; can be enabled again.
     Disabled,
-    /// Its value is gone for good.
+    /// Its value is permanently erased.
     Destroyed,
 }
 
-/// An alias: where it points, and how often aliases of this secret had moved when it last did.
+/// The target of an alias, and the secret's alias revision when the alias last moved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Pointer {
     /// The version's number.
     pub version: u64,
-    /// Grows with every move, also across removal, so a revision seen once never comes back.
+    /// Increases with every move, even if the alias is removed and recreated, so a revision is never reused.
     pub revision: u64,
 }
 
 /// The aliases of a secret.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Aliases {
-    /// What an unversioned read gets.
+    /// The version that an unversioned read returns.
     pub current: Option<Pointer>,
-    /// What `current` pointed to before.
+    /// The version that `current` pointed to before.
     pub previous: Option<Pointer>,
-    /// What is to become `current`.
+    /// The version to be promoted next.
     pub next: Option<Pointer>,
-    /// Names of people's own.
+    /// User-defined aliases.
     pub custom: BTreeMap<String, Pointer>,
-    /// The last revision given.
+    /// The last revision assigned.
     pub revision: u64,
 }
 
-/// Which version is meant.
+/// Selects a version of a secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Selector<'a> {
     /// An unversioned read.
@@ -147,14 +149,14 @@ pub enum Selector<'a> {
     Alias(&'a str),
 }
 
-/// What a selector leads to.
+/// The result of resolving a [`Selector`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resolution<'a> {
     /// A version whose value may be read.
     Live(&'a Version),
     /// A version that is soft-deleted.
     Deleted(&'a Version),
-    /// A version whose value is gone.
+    /// A version whose value is erased.
     Destroyed(&'a Version),
     /// A version that is never returned.
     Disabled,
@@ -162,19 +164,19 @@ pub enum Resolution<'a> {
     Absent,
 }
 
-/// A sealed row opened, but what was inside is not a record: impossible data.
+/// A row was decrypted but does not contain a valid record. This should never happen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// Written by a version of the server that this one does not know.
+    /// The record was written in a format that this server does not support.
     #[error("record of a secret has format {0}, which this server does not know; use a newer one")]
     Format(u8),
-    /// Not a record at all.
+    /// The bytes are not a record.
     #[error("record of a secret is malformed; restore the database from a backup")]
     Malformed,
 }
 
 impl SecretRecord {
-    /// A secret without versions and with the settings of its mount.
+    /// Creates a secret with no versions that inherits its mount's settings.
     pub fn new(id: Id, now: Timestamp) -> Self {
         Self {
             id,
@@ -195,14 +197,14 @@ impl SecretRecord {
         }
     }
 
-    /// The record as bytes, to be sealed.
+    /// Encodes the record for encryption and storage.
     ///
     /// # Errors
-    /// [`RecordError::Malformed`] if the encoder refuses it, which it never does.
+    /// [`RecordError::Malformed`] if the encoder fails, which does not happen in practice.
     pub fn encode(&self) -> Result<Vec<u8>, RecordError> {
         let mut out = Vec::with_capacity(64 + 32 * self.versions.len());
         let stored = Stored::of(self);
-        // The lowest layout that can say it: a node that is not upgraded yet reads that.
+        // Use the oldest layout that can represent the record, so that nodes not yet upgraded can read it.
         let done = self.versions.iter().any(|version| matches!(version.deletion, Deletion::Done(_)));
         let has_attributes = self.attributes != Attributes::UNSET;
         out.push(match (has_attributes, &stored, done) {
@@ -221,7 +223,7 @@ impl SecretRecord {
         Ok(out)
     }
 
-    /// Reads what [`SecretRecord::encode`] wrote.
+    /// Decodes the output of [`SecretRecord::encode`].
     ///
     /// # Errors
     /// [`RecordError`]
@@ -236,7 +238,8 @@ impl SecretRecord {
         Ok(record)
     }
 
-    /// The same without who changed it: faster, for answers that do not say so. Such a record must not be stored again.
+    /// Like [`SecretRecord::decode`], but skips the attributions, which is faster for responses that omit them. The
+    /// result must not be stored again.
     ///
     /// # Errors
     /// [`RecordError`]
@@ -244,7 +247,7 @@ impl SecretRecord {
         Self::split(bytes).map(|(record, _)| record)
     }
 
-    /// The record, and the bytes of its attributions if it has any.
+    /// Decodes the record and returns it with its encoded attributions, if any.
     fn split(bytes: &[u8]) -> Result<(Self, Option<&[u8]>), RecordError> {
         let (format, body) = match bytes {
             [format @ FORMAT_WITHOUT_DONE..=FORMAT, body @ ..] => (*format, body),
@@ -263,19 +266,20 @@ impl SecretRecord {
         }
     }
 
-    /// The number that `current` points to, 0 if there is none: Vault's `current_version`, and what `cas` means.
+    /// Returns the version that `current` points to, or 0 if none. This is Vault's `current_version`, which `cas` is
+    /// compared with.
     pub fn current_number(&self) -> u64 {
         self.aliases.current.map_or(0, |pointer| pointer.version)
     }
 
-    /// The blob that an unversioned read wants until the record changes; `None` if there is none it may see. (A read must
-    /// still [`resolve`](SecretRecord::resolve): a deletion may have come due.)
+    /// Returns the blob for unversioned reads until the record next changes, or `None` if no version is `CURRENT`. A
+    /// read must still call [`resolve`](SecretRecord::resolve), since a scheduled deletion may be due.
     pub fn head_blob(&self) -> Option<u64> {
         let version = self.version(self.current_number())?;
         (version.status == Status::Current).then_some(version.blob)
     }
 
-    /// Every blob that is stored for this secret: what to erase when it is removed.
+    /// Returns every blob stored for this secret, to be erased when the secret is removed.
     pub fn blobs(&self) -> Vec<u64> {
         self.versions.iter().filter(|version| version.status != Status::Destroyed).map(|version| version.blob).collect()
     }
@@ -291,7 +295,7 @@ impl SecretRecord {
         self.versions.get_mut(at)
     }
 
-    /// What `selector` leads to at `now`.
+    /// Resolves `selector` at time `now`.
     pub fn resolve(&self, selector: Selector<'_>, now: Timestamp) -> Resolution<'_> {
         let number = match selector {
             Selector::Current => self.current_number(),
@@ -312,7 +316,7 @@ impl SecretRecord {
     }
 }
 
-/// What a layout without attributes stands for.
+/// The default for layouts without attributes.
 fn unset() -> Attributes {
     Attributes::UNSET
 }
@@ -327,7 +331,7 @@ impl Version {
         }
     }
 
-    /// The status at `now`: a `PREVIOUS` version whose time has run out is `DISABLED`.
+    /// Returns the status at `now`: a `PREVIOUS` version past its `disable_after` is `DISABLED`.
     pub fn status_at(&self, now: Timestamp) -> Status {
         match self.status {
             Status::Previous if self.disable_after.is_some_and(|end| end <= now) => Status::Disabled,
@@ -337,7 +341,7 @@ impl Version {
 }
 
 impl Deletion {
-    /// Since when, or from when on, it is.
+    /// Returns the deletion time, past or scheduled.
     pub const fn time(self) -> Option<Timestamp> {
         match self {
             Self::None => None,
@@ -347,7 +351,7 @@ impl Deletion {
 }
 
 impl Status {
-    /// The word on the wire.
+    /// Returns the name used in responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Pending => "PENDING",
@@ -360,7 +364,7 @@ impl Status {
 }
 
 impl Aliases {
-    /// Where the alias called `name` points.
+    /// Returns the target of the alias called `name`.
     pub fn get(&self, name: &str) -> Option<Pointer> {
         match name {
             "current" => self.current,
@@ -370,19 +374,19 @@ impl Aliases {
         }
     }
 
-    /// Every alias with its name: the system's first, then people's by name.
+    /// Iterates over all aliases: the built-in ones first, then the custom ones by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Pointer)> {
         let system = [("current", self.current), ("previous", self.previous), ("next", self.next)];
         let system = system.into_iter().filter_map(|(name, pointer)| Some((name, pointer?)));
         system.chain(self.custom.iter().map(|(name, pointer)| (name.as_str(), *pointer)))
     }
 
-    /// Whether `next` or an alias of people's own points to that version.
+    /// Returns whether `next` or a custom alias points to the version.
     pub fn hold(&self, number: u64) -> bool {
         self.next.iter().chain(self.custom.values()).any(|pointer| pointer.version == number)
     }
 
-    /// A pointer to `version` with the next revision.
+    /// Returns a pointer to `version` with the next revision.
     pub(super) fn point(&mut self, version: u64) -> Pointer {
         self.revision += 1;
         Pointer { version, revision: self.revision }
@@ -427,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn encoding_is_small_and_goes_both_ways() {
+    fn encoding_is_small_and_round_trips() {
         let mut record = record();
         let few = record.encode().unwrap().len();
         assert_eq!(SecretRecord::decode(&record.encode().unwrap()), Ok(record.clone()));
@@ -440,7 +444,7 @@ mod tests {
         assert_eq!(SecretRecord::decode(&long), Err(RecordError::Malformed));
     }
 
-    /// A version as it was laid out when its deletion was an optional moment.
+    /// A version in the first layout, where its deletion was an optional timestamp.
     #[derive(Serialize)]
     struct Before {
         number: u64,
@@ -450,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_is_read_from_the_layout_before() {
+    fn deletion_is_compatible_with_first_layout() {
         let at = Timestamp(1_700_000_000_123_456_789);
         for (deletion_time, deletion) in [(None, Deletion::None), (Some(at), Deletion::Due(at))] {
             let version = Version { deletion, ..version(3, Status::Pending) };
@@ -458,7 +462,7 @@ mod tests {
             let (now, before) = (postcard::to_allocvec(&version).unwrap(), postcard::to_allocvec(&before).unwrap());
             assert!(now.starts_with(&before), "{deletion:?}");
         }
-        // Who knows only the layout before reads whatever it can say.
+        // A record that the first layout can represent stays readable for servers that support only that layout.
         let mut record = record();
         for (deletion, format) in [
             (Deletion::None, FORMAT_WITHOUT_DONE),
@@ -473,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_take_a_layout_of_their_own() {
+    fn attributes_use_newest_layout() {
         let mut record = record();
         let plain = record.encode().unwrap();
         for (classification, owner_team, egress_only) in
@@ -490,14 +494,14 @@ mod tests {
             }
             record.last_updated_by = None;
         }
-        // Without any, an older release reads it.
+        // Without attributes, an older release can read the record.
         record.attributes = Attributes::UNSET;
         assert_eq!(record.encode().unwrap(), plain);
         assert_eq!(plain[0], FORMAT_WITHOUT_DONE);
     }
 
     #[test]
-    fn selectors_lead_to_versions() {
+    fn selectors_resolve_to_versions() {
         let mut record = record();
         let (before, after) = (Timestamp(99), Timestamp(100));
         record.version_mut(4).unwrap().disable_after = Some(after);
@@ -531,7 +535,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rubbish_never_panics(bytes: Vec<u8>) {
+        fn arbitrary_input_never_panics(bytes: Vec<u8>) {
             drop(SecretRecord::decode(&bytes));
             for format in FORMAT_WITHOUT_DONE..=FORMAT {
                 drop(SecretRecord::decode(&[&[format], &bytes[..]].concat()));

@@ -1,6 +1,6 @@
-//! The answers of KV v2 as JSON, written straight into the answer's buffer.
+//! Renders KV v2 responses as JSON, directly into the response buffer.
 //!
-//! Only the `data` of the envelope is written here. The value of a secret is spliced in as the bytes that were stored.
+//! Only the envelope's `data` is written here. A secret's value is spliced in as the stored bytes.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use keyward_wire::json::write_string;
 
 use super::{Attribution, Client, KvConfig, SecretRecord, Status, Version};
 
-/// The answer to a write, and what a patch of a removed version gets: the metadata of one version.
+/// Writes the metadata of one version: the response to a write, or to a patch of a removed version.
 pub fn version(out: &mut Vec<u8>, version: &Version, record: &SecretRecord) {
     out.extend_from_slice(b"{\"created_time\":");
     time(out, Some(version.created));
@@ -25,7 +25,7 @@ pub fn version(out: &mut Vec<u8>, version: &Version, record: &SecretRecord) {
     out.push(b'}');
 }
 
-/// The answer to a read of a version: `value` is its stored JSON, `None` if it is deleted or destroyed.
+/// Writes the response to a read. `value` is the version's stored JSON, or `None` if it is deleted or destroyed.
 pub fn read(out: &mut Vec<u8>, value: Option<&[u8]>, of: &Version, record: &SecretRecord) {
     out.extend_from_slice(b"{\"data\":");
     out.extend_from_slice(value.unwrap_or(b"null"));
@@ -34,7 +34,8 @@ pub fn read(out: &mut Vec<u8>, value: Option<&[u8]>, of: &Version, record: &Secr
     out.push(b'}');
 }
 
-/// The answer to a read of subkeys: `tree` comes from [`super::subkeys::of`], `None` if the version is gone.
+/// Writes the response to a subkeys read. `tree` is from [`super::subkeys::of`], or `None` if the version is deleted or
+/// destroyed.
 pub fn subkeys(out: &mut Vec<u8>, tree: Option<&[u8]>, of: &Version, record: &SecretRecord) {
     out.extend_from_slice(b"{\"metadata\":");
     version(out, of, record);
@@ -43,16 +44,16 @@ pub fn subkeys(out: &mut Vec<u8>, tree: Option<&[u8]>, of: &Version, record: &Se
     out.push(b'}');
 }
 
-/// What the metadata of a secret says of its versions.
+/// The level of per-version detail in a metadata response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Detail {
-    /// What Vault says.
+    /// The fields that Vault returns.
     Usual,
-    /// And who destroyed them.
+    /// Vault's fields plus `destroyed_by`.
     Destroyers,
 }
 
-/// The answer to a read of `metadata/`.
+/// Writes the response to a read of `metadata/`.
 pub fn metadata(out: &mut Vec<u8>, record: &SecretRecord, detail: Detail) {
     out.extend_from_slice(b"{\"cas_required\":");
     bool(out, record.cas_required);
@@ -101,7 +102,7 @@ pub fn metadata(out: &mut Vec<u8>, record: &SecretRecord, detail: Detail) {
     out.extend_from_slice(b"}}");
 }
 
-/// The answer to a read of `config`.
+/// Writes the response to a read of `config`.
 pub fn config(out: &mut Vec<u8>, config: &KvConfig) {
     out.extend_from_slice(b"{\"cas_required\":");
     bool(out, config.cas_required);
@@ -114,14 +115,14 @@ pub fn config(out: &mut Vec<u8>, config: &KvConfig) {
     out.push(b'}');
 }
 
-/// The answer to a list: names in the order given, folders with their `/`.
+/// Writes a list response: names in the order given, folders with a trailing `/`.
 pub fn keys<'a>(out: &mut Vec<u8>, names: impl IntoIterator<Item = &'a str>) {
     out.extend_from_slice(b"{\"keys\":");
     strings(out, names);
     out.push(b'}');
 }
 
-/// The answer to a detailed list: names in byte order, each with its record; folders have none.
+/// Writes a detailed list response: names in byte order, each with its record. Folders have no record.
 pub fn detailed_keys<'a>(
     out: &mut Vec<u8>,
     entries: impl IntoIterator<Item = (&'a str, Option<&'a SecretRecord>)> + Clone,
@@ -141,7 +142,7 @@ pub fn detailed_keys<'a>(
     out.push(b'}');
 }
 
-/// Who did something; `null` if nobody knows. As in Vault, a caller without an entity has no `entity_id`.
+/// Writes an attribution, or `null` if unknown. As in Vault, a caller without an entity has no `entity_id`.
 fn attribution(out: &mut Vec<u8>, by: Option<&Attribution>) {
     let Some(by) = by else {
         out.extend_from_slice(b"null");
@@ -208,7 +209,7 @@ fn number(out: &mut Vec<u8>, mut value: u64) {
     }
 }
 
-/// A moment in quotes; `""` for none.
+/// Writes a quoted timestamp, or `""` for `None`.
 fn time(out: &mut Vec<u8>, moment: Option<Timestamp>) {
     out.push(b'"');
     if let Some(moment) = moment {
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_says_who() {
+    fn metadata_includes_attributions() {
         let mut record = SecretRecord::new(Id::ZERO, AT);
         let by = |client, deed| Some(Arc::new(Attribution::new("token-ci", client, deed)));
         let created_by = by(Client::Policies(Id([0xab; 16])), Deed::Create);

@@ -1,5 +1,5 @@
-//! Random sequences of operations: on the compatible face against a naive model of Vault, on both faces against the
-//! invariants of a record.
+//! Property tests over random operation sequences: the Vault-compatible API against a naive model of Vault, and both
+//! APIs against the record's invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,7 +60,7 @@ fn native() -> BoxedStrategy<Op> {
     .boxed()
 }
 
-/// What Vault does, as its documentation tells it.
+/// A model of Vault's documented behaviour.
 #[derive(Default)]
 struct Vault {
     current: i64,
@@ -152,7 +152,7 @@ impl Run {
         Self { record, config: KvConfig::default(), now, stored: BTreeSet::new(), blob: 0 }
     }
 
-    /// Does `op`; gives the blobs erased, or `Err` if it was refused.
+    /// Applies `op`. Returns the erased blobs, or `Err` if it was rejected.
     fn step(&mut self, op: &Op) -> Result<Vec<u64>, ()> {
         let (record, config, now) = (&mut self.record, &self.config, self.now);
         let mut write = |status, cas| -> Result<Vec<u64>, ()> {
@@ -231,7 +231,7 @@ impl Run {
     }
 }
 
-/// What a store that keeps this record shows of it, with the blobs as they are.
+/// Returns the record as an external store would report it, with the same blob numbers.
 fn exported(record: &SecretRecord) -> Imported {
     let versions = record.versions.iter().map(|version| ImportedVersion {
         number: version.number,
@@ -263,7 +263,7 @@ fn shown(record: &SecretRecord) -> String {
 
 proptest! {
     #[test]
-    fn an_imported_secret_goes_on_as_it_would_have_there(
+    fn imported_secret_behaves_like_original(
         there in prop::collection::vec(compatible(), 0..30),
         then in prop::collection::vec(compatible(), 0..20),
     ) {
@@ -283,7 +283,7 @@ proptest! {
     }
 
     #[test]
-    fn the_compatible_face_is_vault(ops in prop::collection::vec(compatible(), 1..40)) {
+    fn compatible_api_matches_vault_model(ops in prop::collection::vec(compatible(), 1..40)) {
         let (mut run, mut vault) = (Run::new(), Vault::default());
         let start = run.now;
         for op in &ops {
@@ -306,7 +306,7 @@ proptest! {
     }
 
     #[test]
-    fn invariants_hold_through_both_faces(ops in prop::collection::vec(prop_oneof![compatible(), native()], 1..60)) {
+    fn invariants_hold_across_both_apis(ops in prop::collection::vec(prop_oneof![compatible(), native()], 1..60)) {
         let mut run = Run::new();
         for (index, op) in ops.iter().enumerate() {
             let before = run.record.clone();
@@ -318,7 +318,7 @@ proptest! {
             if refused {
                 prop_assert_eq!(record, &before);
             }
-            // Numbers ascend, are never given twice, and the newest is the highest.
+            // Numbers ascend, are never reused, and the newest is the highest.
             prop_assert!(record.versions.is_sorted_by(|a, b| a.number < b.number));
             prop_assert!(record.versions.iter().all(|v| v.number >= 1 && v.number <= record.newest));
             prop_assert!(record.newest == before.newest || record.newest == before.newest + 1);
@@ -330,7 +330,7 @@ proptest! {
                 let target = record.version(pointer.version).unwrap();
                 prop_assert!(matches!(target.status, Status::Current | Status::Disabled | Status::Destroyed));
             }
-            // Every alias leads to a version; revisions only grow.
+            // Every alias points to an existing version; revisions never decrease.
             prop_assert!(record.aliases.iter().all(|(_, pointer)| record.version(pointer.version).is_some()));
             prop_assert!(record.aliases.revision >= before.aliases.revision);
             // A destroyed version stays destroyed.
@@ -344,7 +344,7 @@ proptest! {
     }
 
     #[test]
-    fn of_racing_promotions_exactly_one_wins(
+    fn exactly_one_racing_promotion_wins(
         ops in prop::collection::vec(prop_oneof![compatible(), native()], 1..30),
         swapped: bool,
     ) {

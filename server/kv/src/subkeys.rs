@@ -1,10 +1,10 @@
-//! The names inside a secret without their values.
+//! Extracts the key structure of a secret without its values.
 
 use keyward_wire::json::{Kind, NodeId, Tape};
 
 use super::patch::Malformed;
 
-/// What is still to be written, the next one last.
+/// Pending output. Steps are held on a stack, so the next one is last.
 enum Step {
     Text(&'static str),
     Name(NodeId),
@@ -12,9 +12,9 @@ enum Step {
     Value(NodeId, u64),
 }
 
-/// The tree of names in `stored`: every value that is not an object with members becomes `null`.
+/// Returns the tree of keys in `stored`. Every value other than a non-empty object becomes `null`.
 ///
-/// `depth` is the parameter of the request: names of that many levels are shown, 0 is all of them, less than 0 is one.
+/// `depth` is the request parameter: the number of levels to include. 0 means all, and a negative value means one.
 ///
 /// # Errors
 /// [`Malformed`]
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_openbao_was_seen_to_show() {
+    fn matches_observed_openbao_behaviour() {
         let stored = r#"{"a":1,"b":{"c":{"d":"x","e":[1,2]},"f":{}},"g":null}"#;
         let whole = r#"{"a":null,"b":{"c":{"d":null,"e":null},"f":null},"g":null}"#;
         for (stored, depth, shown) in [
@@ -78,7 +78,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rubbish_never_panics(text in "[\\[\\]{},:\"a1n]{0,20}", depth: i64) {
+        fn arbitrary_input_never_panics(text in "[\\[\\]{},:\"a1n]{0,20}", depth: i64) {
             drop(of(text.as_bytes(), depth));
         }
     }

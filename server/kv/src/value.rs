@@ -1,5 +1,5 @@
-//! The value of a secret as it is stored: JSON with the members of every object in order, as clients know it from Vault, so that
-//! what they make from equal values is equal.
+//! The stored form of a secret's value: JSON with the members of every object sorted, as Vault returns them, so that
+//! clients derive equal output from equal values.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use keyward_model::SecretBytes;
 use keyward_wire::json::{Kind, Raw, in_order, write_string};
 
-/// What the bytes of a stored value end with whose members are in order. WHY: to look at each member is work for every read of a
-/// large secret. A blank means nothing in JSON, so that a server which does not know the mark answers as it should.
+/// Trailing byte that marks a stored value as sorted, which saves checking every member on each read of a large secret.
+/// Trailing whitespace is insignificant in JSON, so a server unaware of the marker still responds correctly.
 const MARK: u8 = b' ';
-/// How deep values are compared.
+/// Maximum nesting depth for comparisons.
 const DEPTH_MAX: usize = 64;
 
-/// A value that came, as it is to be stored.
+/// Converts a value from a request to its stored form.
 pub fn to_stored(value: &[u8]) -> SecretBytes {
     let sorted = in_order(value);
     let mut out = SecretBytes::new(Vec::with_capacity(sorted.len() + 1));
@@ -22,7 +22,8 @@ pub fn to_stored(value: &[u8]) -> SecretBytes {
     out
 }
 
-/// The value of what is stored. Without the mark it is from a server that kept members as they came.
+/// Converts a stored value back. A value without the marker was written by a server that did not sort members, and is
+/// sorted now.
 pub fn from_stored(mut stored: SecretBytes) -> SecretBytes {
     if stored.expose().last() == Some(&MARK) {
         stored.expose_mut().pop();
@@ -35,7 +36,7 @@ pub fn from_stored(mut stored: SecretBytes) -> SecretBytes {
     sorted.unwrap_or(stored)
 }
 
-/// A value, as it is to be stored, that is `stored` with this entry in place of the one of its name. `entry` is JSON text.
+/// Returns `stored` with member `name` set to `entry`, in stored form. `entry` is JSON text.
 pub fn with_entry(stored: &[u8], name: &str, entry: &str) -> SecretBytes {
     let mut out = SecretBytes::new(Vec::with_capacity(stored.len() + name.len() + entry.len() + 8));
     let text = out.expose_mut();
@@ -43,7 +44,7 @@ pub fn with_entry(stored: &[u8], name: &str, entry: &str) -> SecretBytes {
     write_string(text, name);
     text.push(b':');
     text.extend_from_slice(entry.as_bytes());
-    // What is no object has no entries that could stay.
+    // A value that is not an object has no members to preserve.
     for (known, value) in std::str::from_utf8(stored).map(Raw::trusted).into_iter().flat_map(Raw::members) {
         if known != name {
             text.push(b',');
@@ -56,7 +57,8 @@ pub fn with_entry(stored: &[u8], name: &str, entry: &str) -> SecretBytes {
     to_stored(out.expose())
 }
 
-/// Whether two values mean the same, however they are written. What lies deeper than [`DEPTH_MAX`] is never the same.
+/// Returns whether two JSON values are equal, ignoring formatting. Values nested deeper than [`DEPTH_MAX`] are never
+/// equal.
 pub fn is_same(one: &[u8], other: &[u8]) -> bool {
     match (std::str::from_utf8(one), std::str::from_utf8(other)) {
         (Ok(one), Ok(other)) => same(Raw::trusted(one), Raw::trusted(other), DEPTH_MAX),
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_compared_by_what_they_mean() {
+    fn comparison_ignores_formatting() {
         let deep = "[".repeat(70) + &"]".repeat(70);
         for (one, other, expected) in [
             (r#"{"a": "<", "b": [1, {}]}"#, r#"{"b":[1,{}],"a":"\u003c"} "#, true),
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_takes_the_place_of_its_name() {
+    fn with_entry_replaces_member_of_same_name() {
         for (stored, name, entry, kept) in [
             (r#"{"a":1,"b":{"c":[1,2]}} "#, "a", r#"{"x":"y"}"#, r#"{"a":{"x":"y"},"b":{"c":[1,2]}}"#),
             (r#"{"b":1}"#, "a\"", "2", r#"{"a\"":2,"b":1}"#),

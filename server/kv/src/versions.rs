@@ -1,4 +1,4 @@
-//! Versions come and go: write, delete, undelete, destroy, and the pruning of old ones.
+//! Version operations: write, delete, undelete, destroy and pruning.
 
 use std::sync::Arc;
 
@@ -11,15 +11,16 @@ use super::{Attribution, Deletion, KvConfig, KvError, SecretRecord, Status, Vers
 /// A version to be added.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewVersion {
-    /// `Current`: it becomes what `current` points to, as every KV v2 write does. Anything else: it stays `Pending`.
+    /// With `Current`, `current` moves to the new version, as in every KV v2 write. With any other status it is added
+    /// as `Pending`.
     pub status: Status,
     /// The blob its value is stored in.
     pub blob: u64,
-    /// Who writes it, if that is to be kept.
+    /// Attribution of the write, if it is to be recorded.
     pub created_by: Option<Arc<Attribution>>,
 }
 
-/// What a write did.
+/// The result of a write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Written {
     /// The number of the new version.
@@ -37,8 +38,8 @@ pub fn cas_parameter(options: Raw<'_>) -> Result<Option<i64>, KvError> {
 }
 
 impl SecretRecord {
-    /// Checks `cas` against a key that may not exist. It is compared with the current number, whatever became of that
-    /// version; a key without one is at 0.
+    /// Checks `cas` against a key that may not exist. It is compared with the current version number, whatever that
+    /// version's state; a key without a current version is at 0.
     ///
     /// # Errors
     /// [`KvError::CasRequired`], [`KvError::CasMismatch`].
@@ -118,7 +119,7 @@ impl SecretRecord {
         }
     }
 
-    /// Drops the versions that a window of `kept` no longer holds; gives the blobs to erase.
+    /// Removes the versions outside a window of the newest `limit`. Returns the blobs to erase.
     fn prune(&mut self, kept: u64) -> Vec<u64> {
         if self.newest.saturating_sub(self.oldest) < kept {
             return Vec::new();
@@ -140,13 +141,13 @@ impl SecretRecord {
         erase
     }
 
-    /// Soft-deletes the current version (KV v2 `DELETE data/`). Says whether anything changed.
+    /// Soft-deletes the current version (KV v2 `DELETE data/`). Returns whether anything changed.
     pub fn delete_current(&mut self, now: Timestamp) -> bool {
         self.delete(&[i64::try_from(self.current_number()).unwrap_or(0)], now)
     }
 
-    /// Soft-deletes versions. Unknown, destroyed and already deleted ones are passed over; a deletion that lies ahead
-    /// is brought forward, one that was due by now is done since then. Says whether anything changed.
+    /// Soft-deletes versions, skipping unknown, destroyed and already deleted ones. A deletion scheduled for the future
+    /// happens now; one that is already due retains its time. Returns whether anything changed.
     pub fn delete(&mut self, numbers: &[i64], now: Timestamp) -> bool {
         self.each(numbers, |version| {
             let since = match version.deletion {
@@ -160,8 +161,8 @@ impl SecretRecord {
         })
     }
 
-    /// Takes back the deletion of versions, and sets the one that `delete_version_after` demands from now on, on live
-    /// versions, too. Unknown and destroyed ones are passed over. Says whether anything changed.
+    /// Undeletes versions and restarts `delete_version_after` from `now`, for live versions too. Skips unknown and
+    /// destroyed ones. Returns whether anything changed.
     pub fn undelete(&mut self, config: &KvConfig, numbers: &[i64], now: Timestamp) -> bool {
         let deletion = config.deletion(self, now);
         self.each(numbers, |version| {
@@ -173,7 +174,8 @@ impl SecretRecord {
         })
     }
 
-    /// Destroys versions, whatever points to them; gives the blobs to erase. Unknown and destroyed ones are passed over.
+    /// Destroys versions even if aliases point to them, skipping unknown and destroyed ones. Returns the blobs to
+    /// erase.
     pub fn destroy(&mut self, numbers: &[i64]) -> Vec<u64> {
         let mut erase = Vec::new();
         self.each(numbers, |version| {

@@ -1,10 +1,10 @@
-//! The barrier: what stands between plaintext and the replicated rows.
+//! The barrier: the encryption layer between plaintext and the replicated rows.
 //!
-//! Reads open rows; writes decide, seal and propose. Deciding happens under one lock, on the newest state there is:
-//! the rows of the state, with the rows of commands still under way laid over them. Since the order in which
-//! commands are enqueued under that lock is their order in the log, each command can name the state sum that it will
-//! find, and apply needs neither keys nor judgement. A command that finds another state changes nothing; then the
-//! overlay is dropped and the decision made anew.
+//! Reads decrypt rows. Writes compute their changes, encrypt them and propose them to Raft. Changes are computed under
+//! one lock against the newest state: the applied rows, overlaid with the rows of in-flight commands. Commands enter
+//! the log in the order they are enqueued under that lock, so each can name the state sum it expects, and applying it
+//! needs neither keys nor business logic. A command that finds a different sum changes nothing; the overlay is then
+//! dropped and the write is retried.
 
 use std::cell::OnceCell;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,31 +24,32 @@ use crate::pipeline::{Pipeline, Seen, UnderWay, came_true};
 use crate::seal::{self, OpenedKeys};
 use crate::thread_reader::ThreadReader;
 
-/// How often a decision is made anew before the caller is told to come back.
+/// Maximum attempts at a write before the caller is asked to retry.
 const ATTEMPTS_MAX: usize = 8;
 
-/// Sealed reads and writes over the replicated state.
+/// Encrypted reads and writes over the replicated state.
 pub struct Barrier {
     node: Node,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
     keys: Arc<KeySlot>,
-    /// The second at which the keys last went, or the barrier was made.
+    /// When the barrier was last sealed, or else created, in Unix seconds.
     sealed_s: AtomicI64,
     pipeline: Mutex<Pipeline>,
     pub(crate) drained: Notify,
     generations: Arc<Generations>,
 }
 
-/// How far stamps are followed before this node's clock, in seconds: as far as clocks of members may differ when they join.
+/// Maximum seconds by which a log timestamp may move time ahead of this node's clock. Equals the clock skew allowed
+/// when a member joins.
 const AHEAD_MAX_S: i64 = 300;
 
-/// Proof that a command with its audit intent is committed and applied. Only [`Barrier::write`] makes one.
+/// Proof that a command and its audit intent are committed and applied. Only [`Barrier::write`] creates one.
 #[derive(Debug)]
 pub struct Committed(());
 
 impl Barrier {
-    /// A barrier over a running node, with the place where its observer finds the keys.
+    /// Creates a barrier over a running node. `keys` is the slot shared with the node's observer.
     pub fn new(
         node: Node,
         clock: Arc<dyn Clock>,
@@ -60,17 +61,17 @@ impl Barrier {
         Self { node, clock, entropy, keys, sealed_s, pipeline: Mutex::default(), drained: Notify::new(), generations }
     }
 
-    /// The node below.
+    /// The underlying Raft node.
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// The clock, for what goes on by itself.
+    /// The clock, for background tasks.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// The time. Rows that have a time are judged by [`Barrier::judged_at`].
+    /// Returns the local time. For expiry checks, use [`Barrier::effective_now`].
     pub fn now(&self) -> Timestamp {
         self.clock.now()
     }
@@ -88,21 +89,21 @@ impl Barrier {
         self.keys.load().ok_or(StateError::Sealed)
     }
 
-    /// Whether the keys are absent.
+    /// Returns whether the barrier is sealed.
     pub fn is_sealed(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// Since when they are absent, to the second: since the start, or since they were taken away.
+    /// Returns when the barrier was sealed, to the second: at startup or at the last seal. `None` while unsealed.
     pub fn sealed_since(&self) -> Option<Timestamp> {
         self.is_sealed().then(|| Timestamp(0).plus_seconds(self.sealed_s.load(Ordering::Acquire)))
     }
 
-    /// Puts the keys in place: the node can open and seal from now on. Should the keyring have been rotated since they were
-    /// opened, the one that stands in `store` takes their place.
+    /// Installs the keys, so that the node can encrypt and decrypt. If the keyring was rotated since the keys were
+    /// unwrapped, the keyring in `store` is loaded instead.
     ///
     /// # Errors
-    /// The state cannot be read, or its keyring does not open: nothing is in place then.
+    /// The state cannot be read or its keyring cannot be decrypted. The barrier is then left sealed.
     pub fn unseal(&self, opened: OpenedKeys, store: &Store) -> Result<(), StateError> {
         self.keys.fill(opened);
         let followed = self.follow(store);
@@ -113,7 +114,7 @@ impl Barrier {
         followed
     }
 
-    /// Opens the keyring that stands in `store`, where the node is unsealed and there is one.
+    /// Loads the keyring from `store`, if the node is unsealed and a keyring is stored.
     fn follow(&self, store: &Store) -> Result<(), StateError> {
         match seal::keyring_row(&store.reader().map_err(storage)?)? {
             Some(sealed) => self.keys.follow(&sealed).map_err(integrity),
@@ -121,7 +122,8 @@ impl Barrier {
         }
     }
 
-    /// Takes the keys away. Requests under way finish with the copy they hold, which is wiped with the last of them.
+    /// Drops the keys. In-flight requests finish with their own reference; the keys are zeroized when the last one
+    /// ends.
     pub fn seal(&self) {
         if !self.is_sealed() {
             self.sealed_s.store(self.now().seconds(), Ordering::Release);
@@ -130,29 +132,31 @@ impl Barrier {
         self.generations.all();
     }
 
-    /// Counters for those who keep opened copies.
+    /// The generation counters that invalidate caches of decrypted rows.
     pub fn generations(&self) -> &Arc<Generations> {
         &self.generations
     }
 
-    /// Reads and opens one row as it is in the state.
+    /// Reads and decrypts one row of the applied state.
     ///
     /// # Errors
-    /// Sealed, or the row does not open.
+    /// The barrier is sealed, or the row cannot be decrypted.
     pub fn read(&self, reader: &Reader, table: Table, key: &[u8]) -> Result<Option<Opened>, StateError> {
         let keyring = self.keyring()?;
         reader.row(table, key).map_err(storage)?.map(|row| open(&keyring, table, &row)).transpose()
     }
 
-    /// Decides and writes. `decide` sees the newest state through the [`Draft`] and says what to change; it runs again
-    /// if the state moved under it. `intent` is the audit record that travels with the command, made once it is decided what
-    /// to change: it may say the number of a new version.
+    /// Runs a write transaction. `decide` reads the newest state and records its changes through the [`Draft`]; it runs
+    /// again if the state changed concurrently. `intent` builds the audit record that is replicated with the command.
+    /// It is called after `decide`, so it can include the number of a new version.
     ///
-    /// Without a change nothing is proposed, and the second part is `None`. Such an answer, and a refusal, wait for the
-    /// commands under way that `decide` saw: nobody is told what a crash could undo, or a read could contradict.
+    /// If there are no changes, nothing is proposed and the second element is `None`. That result, like an error from
+    /// `decide`, is returned only after the in-flight commands that `decide` saw have completed, so that no caller
+    /// observes state that a crash could undo or a read could contradict.
     ///
     /// # Errors
-    /// What `decide` refuses; sealed; no leader; the disk is full; or an outcome that is not known.
+    /// Any error from `decide`; the barrier is sealed; this node is not the leader; the disk is full; or the outcome is
+    /// unknown.
     pub async fn write<T, E: From<StateError>>(
         self: &Arc<Self>,
         thread: &ThreadReader,
@@ -181,10 +185,10 @@ impl Barrier {
                 Err(error) => return Err(submit(&error).into()),
             }
         }
-        Err(StateError::Busy("the state changed too often while this was decided; try again".into()).into())
+        Err(StateError::Busy("too many concurrent changes conflicted with this write; try again".into()).into())
     }
 
-    /// The synchronous half of a write: everything under the lock, nothing awaited.
+    /// The synchronous half of a write: everything done under the lock.
     fn propose<T, E: From<StateError>>(
         self: &Arc<Self>,
         keyring: &Keyring,
@@ -229,7 +233,7 @@ impl Barrier {
         Ok(Proposal::UnderWay(decided, UnderWay::new(Arc::clone(self), ticket, cargo)))
     }
 
-    /// How many commands are under way, and how many rows of `table` they touch.
+    /// Returns the number of in-flight commands, and the number of rows of `table` that they change.
     pub fn under_way(&self, table: Table) -> (usize, usize) {
         let pipeline = self.lock();
         (pipeline.in_flight, pipeline.overlay.count(table))
@@ -240,10 +244,10 @@ impl Barrier {
         self.pipeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The pipeline, unless commands that missed their state, or are of another term, are still under way.
+    /// Locks the pipeline. Returns `None` while stale commands, or commands of another term, are still in flight.
     fn settled_pipeline(&self) -> Option<MutexGuard<'_, Pipeline>> {
         let mut pipeline = self.lock();
-        // Another node may have led in between.
+        // Another node may have been leader in between.
         let term = self.node.settled_term().unwrap_or_default();
         pipeline.stale |= std::mem::replace(&mut pipeline.term, term) != term;
         if pipeline.stale {
@@ -255,7 +259,8 @@ impl Barrier {
         Some(pipeline)
     }
 
-    /// Waits for commands under way. They may wait for space here, while another node leads and has gone on.
+    /// Waits for in-flight commands, failing if leadership is lost: they may be blocked on disk space here while a new
+    /// leader has moved on.
     async fn while_leading<T>(&self, landing: impl Future<Output = T>) -> Result<T, StateError> {
         let mut leadership = self.node.leadership();
         tokio::select! {
@@ -276,10 +281,12 @@ impl Barrier {
         }
     }
 
-    /// The moment by which rows are judged that have a time: whether a token has ended, whether a version's deletion is due.
-    /// This node's clock, or the newest stamp of the state where that lies ahead: what had ended when the newest write was
-    /// decided has ended for whoever reads that write. By more than [`AHEAD_MAX_S`] no stamp is followed. So what takes effect
-    /// at once must not lean on its stamp: it says that it is done (`Deletion::Done`, `Token::REVOKED`, a row that is gone).
+    /// Returns the time used for expiry checks, such as whether a token has expired or a version's deletion is due.
+    ///
+    /// This is the node's clock, or the newest timestamp in the state if that is later, so anything that had expired
+    /// when the newest write was prepared has also expired for readers of that write. The result is at most
+    /// [`AHEAD_MAX_S`] ahead of the clock. A change that takes effect immediately therefore must not rely on its
+    /// timestamp, and is marked explicitly instead (`Deletion::Done`, `Token::REVOKED`, a removed row).
     pub fn judged_at(&self) -> Timestamp {
         following(self.generations.newest(), self.clock.now())
     }
@@ -289,7 +296,8 @@ impl Barrier {
             Some(sum) => sum,
             None => {
                 let sum = thread.reader().meta().map_err(storage)?.sum;
-                // An entry may be applied and not counted yet: no thread shall decide on the state before it.
+                // An entry may be applied but not yet counted: make sure that no thread prepares a write on the earlier
+                // state.
                 self.generations.advance();
                 *pipeline.sum.insert(sum)
             }
@@ -308,19 +316,19 @@ impl std::fmt::Debug for Barrier {
     }
 }
 
-/// What became of the synchronous half of a write.
+/// The result of the synchronous half of a write.
 enum Proposal<T, E> {
-    /// Commands that missed their state are still under way: wait for them.
+    /// Stale commands are still in flight and must complete first.
     NotYet,
-    /// Refused, or nothing to change; with what was under way when that was decided.
+    /// `decide` failed or changed nothing. Holds the newest command that was in flight at the time.
     Nothing(Result<T, E>, Option<Seen>),
-    /// Decided and enqueued.
+    /// The command was enqueued.
     UnderWay(T, UnderWay),
 }
 
-/// The time after a stamp, by a node's clock: not before the stamp, so that time does not go back within the log, unless the
-/// stamp lies ahead by more than [`AHEAD_MAX_S`]. Then time goes back to that: a clock that was wrong by a year must not be
-/// right for a year, and what is made meanwhile would live for a year too long.
+/// Returns the later of `stamp` and `clock`, so that time does not go backwards within the log, but at most
+/// [`AHEAD_MAX_S`] after `clock`. Without that cap, a clock that was once a year fast would determine the time for a
+/// year, and everything created meanwhile would live a year too long.
 fn following(stamp: Timestamp, clock: Timestamp) -> Timestamp {
     clock.max(stamp.min(clock.plus_seconds(AHEAD_MAX_S)))
 }

@@ -1,4 +1,4 @@
-//! A decision in the making: the newest state to look at, and the changes so far.
+//! Write transactions: a view of the newest state, and the changes recorded so far.
 
 use std::cell::OnceCell;
 
@@ -11,19 +11,19 @@ use crate::generations::Generations;
 use crate::pipeline::Pipeline;
 use crate::thread_reader::ThreadReader;
 
-/// Changes of one command of work that is done in pieces, unless a single step has more.
+/// Maximum changes per command of a chunked operation, unless a single step has more.
 const PIECE_CHANGES_MAX: usize = 4096;
-/// Bytes of one command of such work, unless a single step has more.
+/// Maximum bytes per command of a chunked operation, unless a single step has more.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a change beside its key and its content.
+/// Estimated size of a change beyond its key and content, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 48;
 
-/// An opened row.
+/// A decrypted row.
 #[derive(Debug)]
 pub struct Opened {
     /// Secondary index.
     pub group: Vec<u8>,
-    /// When it falls due.
+    /// The time at which the row is due.
     pub due: Option<i64>,
     /// Blob of the current version.
     pub head: Option<u64>,
@@ -31,18 +31,18 @@ pub struct Opened {
     pub body: SecretBytes,
 }
 
-/// The columns of a row that stay in clear.
+/// The columns of a row that are stored unencrypted.
 #[derive(Debug, Default, Clone)]
 pub struct Columns {
     /// Secondary index.
     pub group: Vec<u8>,
-    /// When it falls due.
+    /// The time at which the row is due.
     pub due: Option<i64>,
     /// Blob of the current version.
     pub head: Option<u64>,
 }
 
-/// One row that a decision looked at or changed.
+/// A row that a draft read or changed.
 pub(crate) struct Touched {
     pub(crate) table: Table,
     pub(crate) key: Vec<u8>,
@@ -50,19 +50,19 @@ pub(crate) struct Touched {
     pub(crate) changed: bool,
 }
 
-/// A decision in the making: the newest state to look at, and the changes so far.
+/// A write transaction in progress: a view of the newest state, and the changes recorded so far.
 pub struct Draft<'a> {
     pub(crate) keyring: &'a Keyring,
     pub(crate) entropy: &'a dyn Entropy,
     pub(crate) thread: &'a ThreadReader,
-    /// Sees one state from the first look on. WHY: not before, since most decisions need none.
+    /// A consistent view of the state from the first read on. Opened lazily, because most writes do not need it.
     pub(crate) reader: OnceCell<&'a Reader>,
     pub(crate) pipeline: &'a Pipeline,
     pub(crate) touched: Vec<Touched>,
     pub(crate) changes: Vec<Change>,
-    /// Of the changes, near enough.
+    /// Approximate size of the changes.
     pub(crate) bytes: usize,
-    /// Bytes that one command takes.
+    /// Maximum size of one command.
     pub(crate) bytes_max: usize,
     pub(crate) sum: StateSum,
     pub(crate) next_blob: u64,
@@ -72,37 +72,38 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Under the pipeline's lock it sees all that has landed; what has not is in the pipeline.
+    /// Under the pipeline's lock the reader sees every completed command; the others are in the pipeline.
     fn reader(&self) -> &Reader {
         self.reader.get_or_init(|| self.thread.reader())
     }
 
-    /// Whether the rows of a table that counts its changes are still those of this generation, also after all commands under
-    /// way, and this one so far.
+    /// Returns whether `table`, which must have a generation counter, is still at `generation` and is changed neither
+    /// by an in-flight command nor by this draft.
     pub fn stands(&self, table: Table, generation: u64) -> bool {
         self.generations.of(table) == generation
             && self.pipeline.overlay.count(table) == 0
             && !self.touched.iter().any(|touched| touched.changed && touched.table == table)
     }
 
-    /// Whether anything is to be changed so far.
+    /// Returns whether any change has been recorded.
     pub fn changes_anything(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// Whether a step of work that is done in pieces may come into this command, with `bytes` more. The first always may.
+    /// Returns whether another step of a chunked operation, of `bytes` bytes, fits into this command. The first step
+    /// always fits.
     pub fn has_room(&self, bytes: usize) -> bool {
         self.changes.is_empty()
             || (self.changes.len() < PIECE_CHANGES_MAX && self.bytes.saturating_add(bytes) <= PIECE_BYTES_MAX)
     }
 
-    /// Refuses as soon as the command, with `bytes` more, is certain to be too large for the log. So a decision never holds much
-    /// more than one command in memory.
+    /// Fails as soon as the command, with `bytes` more, is certain to be too large for the log. This bounds a draft's
+    /// memory to about one command.
     ///
     /// # Errors
     /// [`StateError::TooLarge`]
     pub fn check_size(&self, bytes: usize) -> Result<(), StateError> {
-        // The log counts less overhead than the pieces of work do.
+        // The log counts less overhead per change than the chunk size estimate does.
         let bytes = (self.bytes - self.changes.len() * CHANGE_OVERHEAD_BYTES).saturating_add(bytes);
         if bytes > self.bytes_max { Err(StateError::TooLarge { bytes, bytes_max: self.bytes_max }) } else { Ok(()) }
     }
@@ -119,17 +120,17 @@ impl Draft<'_> {
         self.changes.push(change);
     }
 
-    /// The leader's clock for this command.
+    /// The leader's timestamp for this command.
     pub fn now(&self) -> Timestamp {
         self.at
     }
 
-    /// The number of the node that decides.
+    /// The Raft ID of the node that prepares the command.
     pub fn node(&self) -> u64 {
         self.node
     }
 
-    /// Names, keyed hashes and the like.
+    /// The keyring, for encrypted names, keyed hashes and the like.
     pub fn keyring(&self) -> &Keyring {
         self.keyring
     }
@@ -139,10 +140,10 @@ impl Draft<'_> {
         self.entropy
     }
 
-    /// The opened row, as all commands before this one leave it.
+    /// Returns the decrypted row, including the effects of all earlier commands.
     ///
     /// # Errors
-    /// The row cannot be read or does not open.
+    /// The row cannot be read or decrypted.
     pub fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Opened>, StateError> {
         let at = self.look(table, key)?;
         let keyring = self.keyring;
@@ -158,10 +159,10 @@ impl Draft<'_> {
         Ok(self.touched.get(at).is_some_and(|touched| touched.now.is_some()))
     }
 
-    /// Puts a row in place, new or over the old one.
+    /// Inserts or replaces a row.
     ///
     /// # Errors
-    /// The row's predecessor cannot be read; the command would be too large.
+    /// The existing row cannot be read, or the command would be too large.
     pub fn put(&mut self, table: Table, key: &[u8], columns: Columns, body: &[u8]) -> Result<(), StateError> {
         self.check_size(body.len())?;
         let at = self.look(table, key)?;
@@ -169,7 +170,7 @@ impl Draft<'_> {
         let rev = touched.now.as_ref().map_or(1, |row| row.rev + 1);
         let Columns { group, due, head } = columns;
         let body = match table {
-            Table::Config => body.to_vec(), // sealed by its own key, and needed before there is a keyring
+            Table::Config => body.to_vec(), // encrypted with its own key, and needed before there is a keyring
             _ => self.keyring.seal_row(table, key, rev, &group, due, head, body, self.entropy),
         };
         let row = Row { key: key.to_vec(), rev, group, due, head, body };
@@ -183,7 +184,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Puts a row under a key that was just drawn, without asking the database for it. Should a row be there all the same,
+    /// Inserts a row under a freshly generated key, without looking the key up in the database. If a row does exist,
     /// the command is stale and changes nothing.
     ///
     /// # Errors
@@ -193,7 +194,7 @@ impl Draft<'_> {
         self.put(table, key, columns, body)
     }
 
-    /// Takes a row away; no row is no error.
+    /// Removes a row if it exists.
     ///
     /// # Errors
     /// The row cannot be read.
@@ -208,18 +209,18 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// A number for the blob of a version to be added.
+    /// Reserves a blob ID for a new version.
     pub fn reserve_blob(&mut self) -> u64 {
         let id = self.next_blob;
         self.next_blob += 1;
         id
     }
 
-    /// Seals `value` as version `number` of `secret` into the reserved blob `id`.
+    /// Encrypts `value` as version `number` of `secret` into the reserved blob `id`.
     ///
     /// # Errors
     /// The command would be too large.
-    #[expect(clippy::disallowed_methods, reason = "this method is disallowed in its place")]
+    #[expect(clippy::disallowed_methods, reason = "this wrapper is itself disallowed instead")]
     pub fn put_version(&mut self, id: u64, secret: Id, number: u64, value: &[u8]) -> Result<(), StateError> {
         self.check_size(value.len())?;
         let blob = self.keyring.seal_version(secret, number, value, self.entropy);
@@ -238,7 +239,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Puts a new wrapping of a version's data key in place.
+    /// Replaces the wrapped data key of a version.
     pub fn rewrap_version(&mut self, id: u64, wrapped: Vec<u8>) {
         self.change(Change::Rewrap { id, wrapped });
     }
@@ -248,11 +249,11 @@ impl Draft<'_> {
         self.change(Change::EraseVersion { id });
     }
 
-    /// Opens the blob of a version, also one that a command under way adds, or this one.
+    /// Decrypts the blob of a version, including one added by an in-flight command or by this draft.
     ///
     /// # Errors
-    /// The blob cannot be read or does not open.
-    #[expect(clippy::disallowed_methods, reason = "this method is disallowed in its place")]
+    /// The blob cannot be read or decrypted.
+    #[expect(clippy::disallowed_methods, reason = "this wrapper is itself disallowed instead")]
     pub fn version(&mut self, secret: Id, number: u64, id: u64) -> Result<Option<SecretBytes>, StateError> {
         let mine = self.changes.iter().find_map(|change| match change {
             Change::AddVersion { id: added, blob } if *added == id => Some(blob),
@@ -266,8 +267,8 @@ impl Draft<'_> {
         self.keyring.open_version(secret, number, &wrapped, &payload).map(Some).map_err(integrity)
     }
 
-    /// Keys of all rows of `table` whose key begins with `prefix` and comes after `after`, as all commands before this one,
-    /// and this one, leave them. At most `limit`, in order.
+    /// Returns, in order, up to `limit` keys of `table` that start with `prefix` and sort after `after`. Includes the
+    /// effects of all earlier commands and of this draft.
     ///
     /// # Errors
     /// The rows cannot be read.
@@ -282,7 +283,7 @@ impl Draft<'_> {
         let mine = self.touched.iter().filter(|t| t.changed && t.table == table).map(|t| (&t.key, t.now.is_some()));
         let wanted = |key: &[u8]| key.starts_with(prefix) && after.is_none_or(|after| key > after);
         let news: Vec<_> = over.chain(mine).filter(|(key, _)| wanted(key)).collect();
-        // Each of these may stand for one of those that are read.
+        // Each pending change may remove one of the rows read, so read that many more.
         let rows = self.reader().children(table, prefix, after, limit.saturating_add(news.len())).map_err(storage)?;
         let mut keys: Vec<Vec<u8>> = rows.into_iter().map(|row| row.key).collect();
         for (key, there) in news {
@@ -298,8 +299,8 @@ impl Draft<'_> {
         Ok(keys)
     }
 
-    /// Keys of the rows of a group that is not empty (the children of a token), as all commands before this one leave them. At
-    /// most `limit`, in no particular order.
+    /// Returns, in no particular order, up to `limit` keys of the rows in a non-empty `group` (such as the children of
+    /// a token). Includes the effects of all earlier commands and of this draft.
     ///
     /// # Errors
     /// The rows cannot be read.
@@ -327,8 +328,10 @@ impl Draft<'_> {
         Ok(keys)
     }
 
-    /// Finds the row among those touched, or fetches it from the overlay, or as it is now: while this node leads nothing but
-    /// commands under way can change it, and those are in the overlay. If it leads no more, nothing comes of what is decided.
+    /// Returns the row's index in `touched`, first loading it from the overlay or the latest state if needed.
+    ///
+    /// While this node is the leader, only in-flight commands can change the row, and those are in the overlay. If it
+    /// has lost leadership, the draft has no effect.
     fn look(&mut self, table: Table, key: &[u8]) -> Result<usize, StateError> {
         if let Some(at) = self.touched.iter().position(|t| t.table == table && t.key == key) {
             return Ok(at);
@@ -343,10 +346,10 @@ impl Draft<'_> {
     }
 }
 
-/// Opens a row that came from the state or from a command under way.
+/// Decrypts a row from the state or from an in-flight command.
 ///
 /// # Errors
-/// [`StateError::Damaged`]: the row is not what was sealed for this place.
+/// [`StateError::Damaged`]: the row does not authenticate for this table and key.
 pub fn open(keyring: &Keyring, table: Table, row: &Row) -> Result<Opened, StateError> {
     let body = match table {
         Table::Config => SecretBytes::new(row.body.clone()),

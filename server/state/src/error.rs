@@ -1,4 +1,4 @@
-//! Why the state was not read or written.
+//! Errors of state reads and writes.
 
 use std::borrow::Cow;
 
@@ -6,60 +6,61 @@ use keyward_crypto::CryptoError;
 use keyward_raft::SubmitError;
 use keyward_storage::StoreError;
 
-/// Why the state was not read or written. Texts of [`StateError::Busy`] and [`StateError::Invalid`] are for the caller;
-/// those of [`StateError::Internal`] and [`StateError::Damaged`] are for the log, and quote no value.
+/// An error reading or writing the state. The messages of [`StateError::Busy`] and [`StateError::Invalid`] are for the
+/// caller; those of [`StateError::Internal`] and [`StateError::Damaged`] are for the log and never quote a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// There are no keys in memory.
     #[error("the server is sealed")]
     Sealed,
-    /// This node does not lead, and nothing was changed.
+    /// This node is not the leader. Nothing was changed.
     #[error("this node does not lead")]
     NotLeader,
-    /// The write was begun, and whether it was done is not known.
+    /// The write was submitted, but it is unknown whether it was committed.
     #[error("the outcome is not known")]
     OutcomeUnknown,
-    /// It cannot be done now; the text says why, and whether to try again.
+    /// Temporarily unavailable. The message gives the reason and whether to retry.
     #[error("{0}")]
     Busy(Cow<'static, str>),
-    /// The write is larger than an entry of the log.
-    #[error("a write of {bytes} bytes is over the {bytes_max} of one log entry")]
+    /// The write exceeds the maximum size of a log entry.
+    #[error("a write of {bytes} bytes exceeds the log entry limit of {bytes_max} bytes")]
     TooLarge {
-        /// Bytes of the write.
+        /// Size of the write.
         bytes: usize,
-        /// Bytes that fit.
+        /// Maximum size.
         bytes_max: usize,
     },
-    /// What was asked for is not possible.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(Cow<'static, str>),
-    /// A defect, or a disk that cannot be read.
+    /// A bug, or a disk read error.
     #[error("{0}")]
     Internal(Cow<'static, str>),
-    /// The data on this node's disk is not what it wrote.
+    /// The data on this node's disk is corrupt or was modified externally.
     #[error("{0}")]
     Damaged(Cow<'static, str>),
 }
 
 impl StateError {
-    /// A defect; `detail` is for the log.
+    /// Creates an internal error; `detail` is for the log.
     pub fn internal(detail: impl Into<Cow<'static, str>>) -> Self {
         Self::Internal(detail.into())
     }
 
-    /// What was asked for is not possible.
+    /// Creates an error for an invalid request.
     pub fn invalid(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Invalid(text.into())
     }
 
-    /// A row does not decode. Only the place of serde's error is kept, since its text may quote the value.
+    /// Creates the error for a row that cannot be decoded. Includes only the position of serde's error, since its
+    /// message may quote the value.
     #[expect(clippy::needless_pass_by_value, reason = "used as a function in map_err")]
     pub fn undecodable(what: &str, error: serde_json::Error) -> Self {
         Self::internal(format!("{what} does not decode, from byte {} on", error.column()))
     }
 }
 
-/// A storage error as an error of the state. The detail is for the log.
+/// Logs a storage error and converts it. The detail is for the log.
 #[expect(clippy::needless_pass_by_value, reason = "used as a function in map_err")]
 pub fn storage(error: StoreError) -> StateError {
     tracing::error!(error = %error, "the state database cannot be read");
@@ -71,11 +72,11 @@ pub fn storage(error: StoreError) -> StateError {
     }
 }
 
-/// A failed seal as an error of the state: damaged or foreign data, never served.
+/// Logs a decryption failure and converts it. Damaged or foreign data is never served.
 pub fn integrity(error: CryptoError) -> StateError {
     tracing::error!(error = %error, "a row or version does not open: the data was changed outside of Keyward");
     let detail = format!("integrity: {error}");
-    // The others say something of the keys: a keyring that was rotated a moment ago may not be the one at hand.
+    // The other errors concern the keys: a keyring that was just rotated may not be loaded yet.
     match error {
         CryptoError::Integrity | CryptoError::Malformed | CryptoError::UnknownSuite(_) => {
             StateError::Damaged(detail.into())
@@ -84,7 +85,7 @@ pub fn integrity(error: CryptoError) -> StateError {
     }
 }
 
-/// Why a command was not taken, as an error of the state.
+/// Converts an error from submitting a command to Raft.
 pub(crate) fn submit(error: &SubmitError) -> StateError {
     match error {
         SubmitError::DiskFull { reserve_bytes } => {
@@ -92,7 +93,7 @@ pub(crate) fn submit(error: &SubmitError) -> StateError {
             let text = format!("the disk is full: nothing was written; writes are taken again when {mib} MiB are free");
             StateError::Busy(text.into())
         }
-        SubmitError::Overloaded => StateError::Busy("too many writes are under way; try again".into()),
+        SubmitError::Overloaded => StateError::Busy("too many writes are in progress; try again".into()),
         SubmitError::NotLeader { .. } => StateError::NotLeader,
         SubmitError::TooLarge { bytes, bytes_max } => StateError::TooLarge { bytes: *bytes, bytes_max: *bytes_max },
         SubmitError::Stopped => StateError::Busy("the node is stopping: nothing was written".into()),

@@ -1,4 +1,4 @@
-//! Counters that say when opened copies of rows are out of date.
+//! Generation counters for invalidating caches of decrypted rows.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,11 +7,11 @@ use keyward_model::{Table, Timestamp};
 
 use crate::idempotency::Remembered;
 
-/// Counters that grow when rows of a kind change: whoever keeps opened copies compares before using them.
+/// Per-table counters that increase when rows change. A cache compares its generation before using an entry.
 #[derive(Debug, Default)]
 pub struct Generations {
     applied: AtomicU64,
-    /// The newest stamp in the state, on whichever node it was given.
+    /// The newest timestamp in the state, whichever node assigned it.
     newest: AtomicI64,
     credentials: AtomicU64,
     entries: AtomicU64,
@@ -21,7 +21,7 @@ pub struct Generations {
     subjects: AtomicU64,
     tenants: AtomicU64,
     tokens: AtomicU64,
-    /// Rows of [`Table::Repeats`]: how many writes are remembered.
+    /// Row counts of [`Table::Repeats`], which stores idempotency keys.
     repeats: Mutex<Remembered>,
 }
 
@@ -40,47 +40,47 @@ impl Generations {
         }
     }
 
-    /// Rows of this table changed. Called for every applied command before its submitter is answered.
+    /// Records that rows of `table` changed. Called for every applied command before its submitter is notified.
     pub fn touched(&self, table: Table) {
         if let Some(counter) = self.counter(table) {
             counter.fetch_add(1, Ordering::Release);
         }
     }
 
-    /// A log entry was applied and its effects can be read. Called before its submitters are answered. Whoever reads takes
-    /// another look from here on.
+    /// Records that a log entry was applied and its effects are readable, which makes readers refresh their view.
+    /// Called before the entry's submitters are notified.
     pub fn advance(&self) {
         self.applied.fetch_add(1, Ordering::Release);
     }
 
-    /// A command of this moment was applied, here or by whoever this state is from.
+    /// Records the timestamp of a command applied here, or on the node that this state was copied from.
     pub fn note_time(&self, at: Timestamp) {
         self.newest.fetch_max(at.0, Ordering::AcqRel);
     }
 
-    /// The newest moment that was noted: what is stamped next is not older.
+    /// Returns the newest recorded timestamp. The next command's timestamp is not older.
     pub fn newest(&self) -> Timestamp {
         Timestamp(self.newest.load(Ordering::Acquire))
     }
 
-    /// How many writes are remembered with an id of their caller's, those under way left out.
+    /// Returns the counts of stored idempotency keys, excluding in-flight writes.
     pub fn repeats(&self) -> MutexGuard<'_, Remembered> {
         self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many log entries were applied since the start.
+    /// Returns the number of log entries applied since startup.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
 
-    /// Everything may have changed.
+    /// Invalidates every table.
     pub fn all(&self) {
         for table in Table::ALL {
             self.touched(table);
         }
     }
 
-    /// The generation of a table's rows; 0 for tables of which nobody keeps copies.
+    /// Returns the generation of a table, or 0 for tables that are never cached.
     pub fn of(&self, table: Table) -> u64 {
         self.counter(table).map_or(0, |counter| counter.load(Ordering::Acquire))
     }

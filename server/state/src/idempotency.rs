@@ -1,20 +1,20 @@
-//! How many writes are remembered by their `Idempotency-Key`.
+//! Counts the writes stored under an `Idempotency-Key`.
 
 use std::collections::HashMap;
 
 use keyward_model::{Change, Table};
 use keyward_storage::{Reader, StoreError};
 
-/// Writes that are remembered at once. Over it new ones with an id are refused: to forget one early would break what was
-/// promised to its caller.
+/// Maximum number of stored idempotency keys. At the limit, new writes with a key are rejected, because evicting one
+/// early would break the guarantee given to its caller.
 pub const KEPT_MAX: u64 = 65_536;
-/// Of these, how many one token may have: no caller takes the place of all others.
+/// Maximum number of stored keys per token, so that one caller cannot crowd out the others.
 pub const KEPT_MAX_OF_ONE: u64 = KEPT_MAX / 16;
-/// Bytes of a row's key that say whose it is, so that they can be counted.
+/// Length of the row key prefix that identifies the caller, for per-caller counting.
 pub const CALLER_BYTES: usize = 8;
-/// Rows that are read at once to count them.
+/// Rows read per scan when counting.
 const COUNT_ROWS: usize = 1024;
-/// How many writes are remembered, in all and of each caller; those under way left out.
+/// The number of stored idempotency keys, in total and per caller, excluding in-flight writes.
 #[derive(Debug, Default)]
 pub struct Remembered {
     all: u64,
@@ -22,10 +22,10 @@ pub struct Remembered {
 }
 
 impl Remembered {
-    /// Of a state.
+    /// Counts the keys in a state.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The state cannot be read.
     pub fn of_state(reader: &Reader) -> Result<Self, StoreError> {
         let mut remembered = Self::default();
         let mut after: Option<Vec<u8>> = None;
@@ -41,7 +41,7 @@ impl Remembered {
         }
     }
 
-    /// Takes note of an applied change.
+    /// Updates the counts for an applied change.
     pub fn note(&mut self, change: &Change) {
         match change {
             Change::Put { table: Table::Repeats, row } if row.rev == 1 => self.add(&row.key),
@@ -64,12 +64,12 @@ impl Remembered {
         *self.of.entry(whose(key)).or_default() += 1;
     }
 
-    /// In all.
+    /// Returns the total number of keys.
     pub fn all(&self) -> u64 {
         self.all
     }
 
-    /// Whether there is room for one more of the caller whose row key this is.
+    /// Returns whether the caller that owns this row key may store another idempotency key.
     pub fn has_room(&self, key: &[u8]) -> bool {
         self.all < KEPT_MAX && self.of.get(&whose(key)).is_none_or(|rows| *rows < KEPT_MAX_OF_ONE)
     }

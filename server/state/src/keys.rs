@@ -1,5 +1,7 @@
-//! The keys in memory while unsealed. They follow the state: when a keyring that was rotated is applied, on whichever node
-//! it was rotated, the keys here are those of the new one before anybody sees that it was.
+//! The keys held in memory while unsealed.
+//!
+//! When a keyring rotation is applied, whichever node performed it, these keys are updated before the rotation becomes
+//! visible.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,16 +12,16 @@ use keyward_crypto::{CryptoError, Keyring, References, RootKey};
 use crate::seal::OpenedKeys;
 use crate::tenant::Tenant;
 
-/// What is in memory while unsealed.
+/// The key material held in memory while unsealed.
 pub struct Keys {
     keyring: Keyring,
     /// Wraps the keyring.
     pub root: Arc<RootKey>,
-    /// Keyed references for the audit.
+    /// Keyed references for the audit log.
     pub references: References,
 }
 
-/// The place of the keys: empty while sealed.
+/// Holds the keys; empty while sealed.
 #[derive(Default)]
 pub struct KeySlot(ArcSwapOption<Keys>);
 
@@ -45,30 +47,30 @@ impl KeySlot {
         self.0.load_full()
     }
 
-    /// Whether there are none.
+    /// Returns whether the slot is empty.
     pub fn is_empty(&self) -> bool {
         self.0.load().is_none()
     }
 
-    /// Puts keys in place.
+    /// Installs the keys.
     pub fn fill(&self, opened: OpenedKeys) {
         self.0.store(Some(Arc::new(Keys::new(opened))));
     }
 
-    /// Takes the keys away. Whoever holds a copy finishes with it; it is wiped with the last of them.
+    /// Empties the slot. Existing references stay valid, and the keys are zeroized when the last is dropped.
     pub fn clear(&self) {
         self.0.store(None);
     }
 
-    /// Opens the keyring that now stands in the state, with the root key that is in memory. Nothing happens while sealed.
+    /// Decrypts the given stored keyring with the in-memory root key and installs it. Does nothing while sealed.
     ///
     /// # Errors
-    /// The keyring does not open: it was wrapped by another root key, or is damaged.
+    /// The keyring cannot be decrypted: it was wrapped by another root key, or is damaged.
     pub fn follow(&self, sealed: &[u8]) -> Result<(), CryptoError> {
         while let Some(old) = self.load() {
             let keyring = Keyring::open_from(&old.root, old.domain(), sealed)?;
             if keyring.active_epoch() < old.active_epoch() {
-                break; // read before the one that is in place was
+                break; // older than the installed keyring
             }
             let new = Arc::new(Keys::new(OpenedKeys { keyring, root: Arc::clone(&old.root) }));
             let old = Some(old);
@@ -100,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rotated_keyring_takes_the_place_of_the_old_one() {
+    fn rotated_keyring_replaces_old_one() {
         let entropy = SeededEntropy::new(3);
         let (root, domain) = (Arc::new(RootKey::generate(&entropy)), Id([7; 16]));
         let keyring = Keyring::generate(domain, Timestamp(0), &entropy);
@@ -118,9 +120,9 @@ mod tests {
         assert_eq!(slot.load().unwrap().active_epoch(), before + 1);
         let earlier = Keyring::open_from(&slot.load().unwrap().root, domain, &first).unwrap();
         slot.follow(&earlier.seal_to(&slot.load().unwrap().root, &entropy)).unwrap();
-        assert_eq!(slot.load().unwrap().active_epoch(), before + 1, "an older one does not come back");
+        assert_eq!(slot.load().unwrap().active_epoch(), before + 1, "an older keyring is ignored");
         let foreign = RootKey::generate(&entropy);
         assert!(slot.follow(&rotated.seal_to(&foreign, &entropy)).is_err());
-        assert_eq!(slot.load().unwrap().active_epoch(), before + 1, "what does not open changes nothing");
+        assert_eq!(slot.load().unwrap().active_epoch(), before + 1, "an undecryptable keyring changes nothing");
     }
 }

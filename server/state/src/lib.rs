@@ -1,9 +1,9 @@
-//! Sealed reads and writes over the replicated state. No HTTP, no policy.
+//! Encrypted reads and writes over the replicated state. No HTTP, no policy.
 //!
-//! Reading order: [`barrier`] (reads, and writes that are decided here), [`draft`] (a decision in the making), `pipeline`
-//! (commands under way), [`generations`] (when opened copies are out of date), [`thread_reader`] (one thread's way to the
-//! state), [`tree`] (paths as sealed names), `order` (all of them from a place on), [`tenant`] (whose rows they are), [`keys`] (the keyring in memory), [`seal`] (how the keyring is opened),
-//! [`idempotency`] (how many writes are remembered by their key), [`error`].
+//! Reading order: [`barrier`] (reads and writes), [`draft`] (write transactions), `pipeline` (in-flight commands),
+//! [`generations`] (cache invalidation), [`thread_reader`] (per-thread state access), [`tree`] (paths as encrypted
+//! names), `order` (resumable traversal), [`tenant`] (tenant key prefixes), [`keys`] (the in-memory keyring), [`seal`]
+//! (sealing and unsealing), [`idempotency`] (counts of idempotency keys), [`error`].
 
 pub mod barrier;
 

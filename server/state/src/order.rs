@@ -1,5 +1,5 @@
-//! All names below a mount in one order, from any place on: for searches that end and go on later. The order is that of the rows,
-//! which says nothing about names.
+//! Resumable traversal of all names below a mount, for paginated searches. The order is that of the row keys, which is
+//! unrelated to the order of the names.
 
 use keyward_crypto::Keyring;
 use keyward_model::{Row, Table};
@@ -9,10 +9,10 @@ use crate::error::{StateError, storage};
 use crate::tree::{Tree, join, name_of, split};
 
 impl Tree {
-    /// Leaves of `folder` with their rows, from the first one after that with the name `after`, whether that still exists or not.
+    /// Returns the leaves of `folder` with their rows, starting after the name `after`, which need not exist any more.
     ///
     /// # Errors
-    /// A row cannot be read or a name does not open.
+    /// A row cannot be read or a name cannot be decrypted.
     pub fn leaves_after(
         self,
         keyring: &Keyring,
@@ -27,8 +27,8 @@ impl Tree {
         rows.into_iter().map(|row| Ok((name_of(keyring, parent, &row.key)?, row))).collect()
     }
 
-    /// The folder that comes after `folder`, below `top`: the first one in it if `into` says so, else the next one beside it or
-    /// beside one above it.
+    /// Returns the folder that follows `folder` in a depth-first traversal below `top`: its first subfolder if
+    /// `descend` is set, otherwise the next sibling of it or of an ancestor.
     ///
     /// # Errors
     /// As [`Tree::leaves_after`].

@@ -1,4 +1,4 @@
-//! What the commands under way will have made of the state.
+//! Tracks in-flight commands and the state they will produce.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,29 +10,29 @@ use tokio::sync::SetOnce;
 use crate::barrier::Barrier;
 use crate::draft::Touched;
 
-/// Rows as they will be, over those that are.
+/// Rows changed by in-flight commands, which shadow the applied rows.
 #[derive(Default)]
 pub(crate) struct Overlay(HashMap<Table, HashMap<Vec<u8>, Coming>>);
 
 struct Coming {
-    /// `None`: it will be gone.
+    /// `None` if the row will be removed.
     row: Option<Row>,
-    /// Commands under way that touch it.
+    /// Number of in-flight commands that change the row.
     commands: usize,
 }
 
 impl Overlay {
-    /// The row as it will be, if a command under way touches it.
+    /// Returns the pending row, if an in-flight command changes it.
     pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<&Option<Row>> {
         self.0.get(&table)?.get(key).map(|coming| &coming.row)
     }
 
-    /// All rows of a table that commands under way touch, in no particular order.
+    /// Returns all pending rows of a table, in no particular order.
     pub(crate) fn of(&self, table: Table) -> impl Iterator<Item = (&Vec<u8>, &Option<Row>)> {
         self.0.get(&table).into_iter().flatten().map(|(key, coming)| (key, &coming.row))
     }
 
-    /// How many those are.
+    /// Returns the number of pending rows of a table.
     pub(crate) fn count(&self, table: Table) -> usize {
         self.0.get(&table).map_or(0, HashMap::len)
     }
@@ -43,7 +43,7 @@ impl Overlay {
         coming.commands += 1;
     }
 
-    /// One command that touches the row has landed.
+    /// Records that one command that changes the row has completed.
     fn landed(&mut self, table: Table, key: &[u8]) {
         let Some(rows) = self.0.get_mut(&table) else { return };
         let Some(coming) = rows.get_mut(key) else { return };
@@ -54,30 +54,30 @@ impl Overlay {
     }
 }
 
-/// What a decision is made on, beside the state, and in which order commands are enqueued.
+/// The pending state on which writes are prepared. Its lock determines the order of commands.
 #[derive(Default)]
 pub(crate) struct Pipeline {
     /// The sum after all commands enqueued so far; `None` until read from the state.
     pub(crate) sum: Option<StateSum>,
     pub(crate) overlay: Overlay,
-    /// The term in which all of this was found; 0 for none.
+    /// The Raft term in which this state was built; 0 for none.
     pub(crate) term: u64,
-    /// Blobs that commands under way add: a patch may build on a value that is not applied yet.
+    /// Blobs added by in-flight commands: a patch may build on a value that is not applied yet.
     pub(crate) blobs: HashMap<u64, VersionBlob>,
-    /// Commands enqueued and not yet landed.
+    /// Number of commands enqueued and not yet completed.
     pub(crate) in_flight: usize,
-    /// How the command enqueued last ends.
+    /// The completion of the most recently enqueued command.
     newest: Option<Seen>,
-    /// A command found another state: nothing more is enqueued until the rest has landed.
+    /// Set when a command found an unexpected state. Nothing more is enqueued until the remaining commands complete.
     pub(crate) stale: bool,
-    /// The next number of a version blob; `None` until read from the state.
+    /// The next version blob ID; `None` until read from the state.
     pub(crate) next_blob: Option<u64>,
-    /// The newest stamp given out, also by commands that are not in the state yet.
+    /// The newest timestamp assigned, including to in-flight commands.
     pub(crate) last: Timestamp,
 }
 
 impl Pipeline {
-    /// Takes note of a command that was just enqueued, of what it touches, and of what it leaves.
+    /// Records a command that was just enqueued: its rows and blobs, and the resulting sum and next blob ID.
     pub(crate) fn enqueued(
         &mut self,
         touched: Vec<Touched>,
@@ -100,12 +100,13 @@ impl Pipeline {
         Cargo { rows: rows.collect(), blobs, came: seen }
     }
 
-    /// How the newest command under way ends, if there is one.
+    /// Returns the completion of the newest in-flight command, if any.
     pub(crate) fn newest_under_way(&self) -> Option<Seen> {
         self.newest.clone().filter(|_| self.in_flight > 0)
     }
 
-    /// A command has landed, or was lost on its way; then all is found anew when the others have landed, too.
+    /// Releases the reservation of a command that completed or was lost. After a loss, the pipeline is reset once the
+    /// remaining commands have completed.
     fn landed(&mut self, cargo: &mut Cargo) {
         self.in_flight -= 1;
         for id in &cargo.blobs {
@@ -116,7 +117,7 @@ impl Pipeline {
         }
     }
 
-    /// Starts anew from the state.
+    /// Discards the pending state, so that the next write reloads it from the applied state.
     pub(crate) fn forget(&mut self) {
         self.sum = None;
         self.next_blob = None;
@@ -126,11 +127,12 @@ impl Pipeline {
     }
 }
 
-/// How a command ends: whether it came to pass as it was decided. One that does tells so of all before it, since each is
-/// decided on the sum that the one before leaves.
+/// Set when a command completes: `true` if it was applied as prepared. That implies the same for all earlier commands,
+/// since each expects the sum left by its predecessor.
 pub(crate) type Seen = Arc<SetOnce<bool>>;
 
-/// Waits for the newest command that a decision saw under way; `false`: it did not see the state as it became.
+/// Waits for the newest in-flight command that a draft saw. Returns `false` if it was not applied as prepared, in which
+/// case the draft's view was wrong.
 pub(crate) async fn came_true(seen: Option<Seen>) -> bool {
     match seen {
         None => true,
@@ -138,19 +140,21 @@ pub(crate) async fn came_true(seen: Option<Seen>) -> bool {
     }
 }
 
-/// What a command holds of the pipeline until it has landed.
+/// The overlay rows and blobs that a command holds until it completes.
 pub(crate) struct Cargo {
     rows: Vec<(Table, Vec<u8>)>,
     blobs: Vec<u64>,
     came: Seen,
 }
 
-/// A command on its way. WHY: who waits for it may hang up, and what lies over the state must neither outlive the command
-/// nor be outlived by it; so if this is dropped, a task of its own waits in its place.
+/// A handle to an in-flight command.
+///
+/// The client may disconnect, but the command's overlay entries must last exactly as long as the command. If the handle
+/// is dropped, a spawned task therefore waits in its place.
 pub(crate) struct UnderWay(Option<Flight>);
 
-/// A command and what it holds. Dropped before it has landed, with its thread, it counts as lost: what comes next is decided
-/// on the state, and anew if this lands all the same.
+/// A submitted command and its reservation. If dropped before completion, as when its thread exits, the command counts
+/// as lost: later writes are prepared on the applied state, and retried if the command is applied after all.
 struct Flight {
     barrier: Arc<Barrier>,
     ticket: Submission,
@@ -162,7 +166,7 @@ impl UnderWay {
         Self(Some(Flight { barrier, ticket, cargo }))
     }
 
-    /// Returns when the command has landed.
+    /// Waits for the command to complete.
     pub(crate) async fn land(mut self) -> Result<Outcome, SubmitError> {
         let Some(flight) = &mut self.0 else { return Err(SubmitError::Unknown) };
         let outcome = flight.land().await;
@@ -198,7 +202,7 @@ impl Flight {
             pipeline.forget();
         }
         drop(pipeline);
-        self.cargo.came.set(done).ok(); // nobody else sets it
+        self.cargo.came.set(done).ok(); // set only here
         if drained {
             self.barrier.drained.notify_waiters();
         }

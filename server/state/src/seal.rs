@@ -1,4 +1,4 @@
-//! Sealing and unsealing: the records of the seals, init.
+//! Sealing and unsealing: seal records and initialisation.
 
 pub mod restore;
 
@@ -20,17 +20,17 @@ pub use self::set::{SealName, Seals};
 use crate::draft::{Columns, Draft};
 use crate::error::{StateError, storage};
 
-/// Row with the facts of the installation.
+/// Key of the row that holds the [`Installation`].
 const INSTALLATION: &[u8] = b"installation";
 /// Row with the root key, wrapped by each seal.
 const SEALS: &[u8] = b"seals";
 /// Row with the keyring, wrapped by the root key.
 const KEYRING: &[u8] = b"keyring";
 
-/// What an installation knows of itself before it is unsealed.
+/// Installation metadata, readable while sealed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Installation {
-    /// Born at init; bound into every seal.
+    /// Generated at init and bound into every seal.
     pub domain: Id,
     /// Shown as `cluster_id`.
     pub cluster: Id,
@@ -38,74 +38,74 @@ pub struct Installation {
     pub created: Timestamp,
 }
 
-/// One way to the root key.
+/// The root key as wrapped by one seal.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SealRecord {
     /// `keyfile`, `shamir`, `passphrase`.
     pub kind: String,
-    /// Shares of the key; 1 where it is whole.
+    /// Number of key shares; 1 if the key is not split.
     pub shares: u8,
-    /// Shares that make the key.
+    /// Number of shares required to reconstruct the key.
     pub threshold: u8,
-    /// Whether it is kept apart for the day the others are lost.
+    /// Whether this is a recovery seal, for use if the others are lost.
     pub recovery: bool,
     /// The wrapped root key, base64.
     pub wrapped: String,
-    /// The node that has the key, where it is one node's: its id as a UUID. `None` for what people have, and for the key
-    /// file of a node that was always alone.
+    /// The UUID of the node that holds the key, for a per-node seal. `None` for keys held by operators, and for the key
+    /// file of a node that has always been standalone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
 }
 
 impl SealRecord {
-    /// Whether `node` opens it by itself when it starts: a key file of its own, not one of another node.
+    /// Returns whether `node` uses this record to unseal itself at startup: it is for the node's own key file.
     pub fn opens_at_start(&self, node: Id) -> bool {
         self.kind == KEY_FILE && self.is_for(node)
     }
 
-    /// Whether `node` got it when it joined, or kept it when others joined.
+    /// Returns whether the record is bound to `node`, which happens when the node joins or when others join it.
     pub fn is_bound_to(&self, node: Id) -> bool {
         self.node.as_deref() == Some(&node.to_uuid())
     }
 
-    /// Whether it may be this node's to open.
+    /// Returns whether `node` may use this record: it is unbound, or bound to that node.
     pub fn is_for(&self, node: Id) -> bool {
         self.node.as_ref().is_none_or(|owner| *owner == node.to_uuid())
     }
 }
 
-/// Which seals and which keyring stand in the state, by how often each was written.
+/// The revisions of the stored seal records and keyring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generation {
-    /// Of the records of the seals.
+    /// Revision of the seal records.
     pub seals: u64,
-    /// Of the keyring.
+    /// Revision of the keyring.
     pub keyring: u64,
 }
 
-/// What init gives back, once.
+/// The result of initialisation. The shares are returned only once.
 #[derive(Debug)]
 pub struct Initialised {
-    /// Shares that unseal; empty where the server unseals itself.
+    /// Unseal shares; empty if the server unseals itself.
     pub keys: Vec<SecretBytes>,
-    /// Shares that recover; empty if none were asked for.
+    /// Recovery shares; empty if none were requested.
     pub recovery_keys: Vec<SecretBytes>,
-    /// The keys, for the server to go on with.
+    /// The keys with which the server continues.
     pub opened: OpenedKeys,
     /// Rows to write.
     pub records: Records,
 }
 
-/// What a seal opens: the root key, and the keyring it wraps.
+/// The result of unsealing: the root key and the keyring it wraps.
 #[derive(Debug)]
 pub struct OpenedKeys {
-    /// Opens and seals rows and versions.
+    /// Encrypts and decrypts rows and versions.
     pub keyring: Keyring,
     /// Wraps the keyring when it is rotated.
     pub root: Arc<RootKey>,
 }
 
-/// The rows of init.
+/// The rows written at initialisation.
 #[derive(Debug)]
 pub struct Records {
     installation: Installation,
@@ -113,27 +113,27 @@ pub struct Records {
     keyring: Vec<u8>,
 }
 
-/// A seal that is to be made.
+/// The parameters of a new seal.
 #[derive(Debug)]
 pub enum NewSeal {
-    /// By the key of a file.
+    /// The key from a key file.
     KeyFile(Secret<[u8; 32]>),
-    /// By shares.
+    /// Shamir shares.
     Shamir {
-        /// How many.
+        /// Number of shares.
         shares: u8,
-        /// How many of them make the key.
+        /// Number of shares required to reconstruct the key.
         threshold: u8,
     },
-    /// By a passphrase.
+    /// A passphrase.
     Passphrase(SecretBytes),
 }
 
 impl NewSeal {
-    /// Wraps `root`. Gives the record, and the shares if the seal has any.
+    /// Wraps `root`. Returns the record, and the shares if the seal has any.
     ///
     /// # Errors
-    /// The shares cannot be made as asked, or the seal cannot be used.
+    /// The share count or threshold is invalid, or wrapping fails.
     pub fn wrap(
         self,
         root: &RootKey,
@@ -152,7 +152,7 @@ impl NewSeal {
     }
 }
 
-/// Reads the facts of the installation; `None` before init.
+/// Reads the installation metadata; `None` before init.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -193,7 +193,7 @@ pub fn opens_itself(reader: &Reader, node: Id) -> Result<bool, StateError> {
     Ok(records(reader)?.iter().any(|record| record.opens_at_start(node)))
 }
 
-/// The wrapped keyring as all commands before this one leave it.
+/// Reads the wrapped keyring, including the effects of all earlier commands.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -201,7 +201,7 @@ pub fn draft_keyring(draft: &mut Draft<'_>) -> Result<Option<Vec<u8>>, StateErro
     Ok(draft.get(Table::Config, KEYRING)?.map(|row| row.body.expose().to_vec()))
 }
 
-/// Whether `key` is that of the wrapped keyring in the table of the configuration.
+/// Returns whether `key` is the key of the wrapped keyring's row in the config table.
 pub fn is_keyring(key: &[u8]) -> bool {
     key == KEYRING
 }
@@ -211,15 +211,15 @@ fn config_row<T: serde::de::DeserializeOwned>(reader: &Reader, key: &[u8]) -> Re
     serde_json::from_slice(&row.body).map(Some).map_err(|error| StateError::undecodable("config row", error))
 }
 
-/// What the root key is bound to when it is wrapped.
+/// The associated data used when wrapping the root key.
 fn context(domain: Id) -> Vec<u8> {
     [&domain.0[..], b"root"].concat()
 }
 
-/// Makes keys and records for a new installation. Nothing is written yet.
+/// Generates the keys and records of a new installation, without writing anything.
 ///
 /// # Errors
-/// The shares cannot be made as asked, or a seal cannot be used.
+/// A share count or threshold is invalid, or wrapping fails.
 pub fn prepare(
     seal: NewSeal,
     recovery: Option<(u8, u8)>,
@@ -276,12 +276,12 @@ fn record(
 }
 
 impl Records {
-    /// The facts of the new installation.
+    /// The metadata of the new installation.
     pub fn installation(&self) -> &Installation {
         &self.installation
     }
 
-    /// Writes the records, within the command of init.
+    /// Writes the records as part of the init command.
     ///
     /// # Errors
     /// Already initialised, or a row cannot be read.
@@ -297,10 +297,10 @@ impl Records {
     }
 }
 
-/// The seal of this kind that `keys` make: shares, a passphrase, or the content of a key file.
+/// Builds a seal of the given kind from `keys`: shares, a passphrase, or the content of a key file.
 ///
 /// # Errors
-/// They make none.
+/// The keys are not valid for that kind.
 pub fn of_keys(kind: &str, keys: &[SecretBytes]) -> Result<Box<dyn Seal>, StateError> {
     Ok(match (kind, keys) {
         (KEY_FILE, [key]) => {
@@ -320,18 +320,18 @@ pub fn of_keys(kind: &str, keys: &[SecretBytes]) -> Result<Box<dyn Seal>, StateE
     })
 }
 
-/// Opens the keyring with one seal of `node`, and checks that the rows in the database are those that were signed.
+/// Decrypts the keyring with one seal of `node`, and verifies the database rows against the signed sum.
 ///
-/// Reads every row once: about a second for a million.
+/// Reads every row once, which takes about a second per million.
 ///
 /// # Errors
-/// A text that says what is wrong and what to do.
+/// [`OpenError`], whose message gives the cause and the remedy.
 pub fn open(reader: &Reader, seal: &dyn Seal, recovery: bool, node: Id) -> Result<OpenedKeys, OpenError> {
     let root = root_key(reader, seal, recovery, node)?;
     open_with(reader, root)
 }
 
-/// The root key, if `seal` opens a record of `node`.
+/// Unwraps the root key from a record of `node` that matches `seal`.
 fn root_key(reader: &Reader, seal: &dyn Seal, recovery: bool, node: Id) -> Result<RootKey, OpenError> {
     let installation = installation(reader).map_err(|_| OpenError::Unreadable)?.ok_or(OpenError::NotInitialised)?;
     let records = records(reader).map_err(|_| OpenError::Unreadable)?;
@@ -347,7 +347,7 @@ fn root_key(reader: &Reader, seal: &dyn Seal, recovery: bool, node: Id) -> Resul
     found
 }
 
-/// The same with the root key itself, which another member gave.
+/// Like [`open`], but with the root key itself, received from another member.
 ///
 /// # Errors
 /// As [`open`].
@@ -364,37 +364,37 @@ pub fn open_with(reader: &Reader, root: RootKey) -> Result<OpenedKeys, OpenError
     Ok(OpenedKeys { keyring, root: Arc::new(root) })
 }
 
-/// Why the keyring does not open.
+/// An error unsealing.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// There is nothing to open yet.
+    /// The server is not initialised.
     #[error("not initialised yet: run `keyward operator init`")]
     NotInitialised,
     /// The state database cannot be read.
     #[error("the state database cannot be read; see the log")]
     Unreadable,
-    /// This seal is not among those of the installation.
+    /// The installation has no such seal.
     #[error("this installation is sealed by: {0}; configure that seal")]
     OtherSeal(String),
-    /// What was given makes no key of this seal.
+    /// The supplied keys are not valid for this seal.
     #[error("{0}")]
     Keys(StateError),
-    /// The seal does not open.
+    /// The seal cannot unwrap the root key.
     #[error("the seal does not open: {0}")]
     Seal(CryptoError),
-    /// The root key is there but the keyring does not open.
+    /// The root key was unwrapped, but cannot decrypt the keyring.
     #[error("the keyring does not open: {0}")]
     Keyring(CryptoError),
-    /// Rows were changed, exchanged or put back from outside.
+    /// Rows were modified, swapped or rolled back externally.
     #[error(
         "the state database was changed outside of Keyward: its rows do not add up to what was last signed\n\
-         nothing is served from it; restore the data folder from a backup"
+         nothing is served from it; restore the data directory from a backup"
     )]
     Tampered,
 }
 
-/// Gives a node that joins its own key-file seal: the root key, wrapped by the key that only that node keeps. `false`
-/// where this installation is not sealed by key files: then no node unseals itself.
+/// Adds a key-file seal for a joining node: the root key, wrapped by a key that only that node stores. Returns `false`
+/// if the installation does not use key files, in which case no node unseals itself.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -409,7 +409,7 @@ pub fn add_key_file(
         return Ok(false);
     }
     if seals.iter().any(|record| record.is_bound_to(node)) {
-        return Ok(true); // it asks again, with the same key
+        return Ok(true); // a repeated join request with the same key
     }
     let Some(key) = key else {
         return Err(StateError::invalid(
@@ -423,7 +423,7 @@ pub fn add_key_file(
     Ok(true)
 }
 
-/// Says of the key file of a node that was alone up to now whose it is.
+/// Binds the key file of a previously standalone node to that node.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -437,7 +437,7 @@ pub fn bind_key_file(draft: &mut Draft<'_>, node: Id) -> Result<(), StateError> 
     put_records(draft, &seals)
 }
 
-/// Takes away what only this node can open.
+/// Removes the seal records bound to `node`.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -448,7 +448,7 @@ pub fn remove_node(draft: &mut Draft<'_>, node: Id) -> Result<(), StateError> {
     if seals.len() == before { Ok(()) } else { put_records(draft, &seals) }
 }
 
-/// Gives the cluster another id: whoever knows it by the old one is not of it any more. The data stays what it is.
+/// Changes the cluster ID, which excludes nodes that still have the old one. The data is unchanged.
 ///
 /// # Errors
 /// The row cannot be read.
@@ -470,10 +470,10 @@ fn put_records(draft: &mut Draft<'_>, seals: &[SealRecord]) -> Result<(), StateE
     draft.put(Table::Config, SEALS, Columns::default(), &body)
 }
 
-/// The kind of a seal by a key file.
+/// The `kind` of a key-file seal.
 pub const KEY_FILE: &str = "keyfile";
 
-/// Puts a rotated keyring in place of the stored one. The root key is needed, so the caller has unwrapped it by a seal.
+/// Replaces the stored keyring with a rotated one, which the caller has wrapped with the root key.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -486,7 +486,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_file_that_names_no_node_is_not_that_of_a_node_that_joins() {
+    fn unbound_key_file_is_not_bound_to_joining_node() {
         let (me, other) = (Id([1; 16]), Id([2; 16]));
         let record = |node: Option<Id>| SealRecord {
             kind: KEY_FILE.to_owned(),

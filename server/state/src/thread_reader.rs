@@ -1,10 +1,9 @@
-//! One thread's way to the state: where it reads, and where answers of Raft arrive.
+//! Per-thread access to the state: a database reader, and the queue on which Raft results arrive.
 //!
-//! It reads in one transaction for all requests of an event-loop turn. Each look-up on its own would take and drop a lock
-//! on the database, two system calls that cost more than the look-up.
-//! It sees one state, and moves on as soon as anything was applied since: whoever reads after a write was acknowledged sees
-//! that write, on every worker. At the end of the turn the transaction ends in any case, so that it never holds back a
-//! checkpoint.
+//! All requests of one event-loop turn share a read transaction. Otherwise each lookup would take and release a
+//! database lock, two system calls that cost more than the lookup. The transaction is renewed as soon as anything has
+//! been applied, so a read after an acknowledged write sees that write on every worker. It always ends with the turn,
+//! so that it never blocks a checkpoint.
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -32,13 +31,13 @@ struct Snapshots {
 }
 
 impl ThreadReader {
-    /// Reads through `reader`, on the thread that calls.
+    /// Creates a reader for the calling thread.
     pub fn new(reader: Reader, generations: Arc<Generations>) -> Self {
         let snapshots = Rc::new(Snapshots { reader, generations, pinned: Cell::new(None) });
         Self { snapshots, arrivals: OnceCell::new() }
     }
 
-    /// Where outcomes of this thread's commands, and its read points, arrive.
+    /// The queue that receives this thread's command outcomes and read points.
     pub fn arrivals(&self) -> &Arrivals {
         self.arrivals.get_or_init(|| {
             let (arrivals, dealer) = Arrivals::new();
@@ -47,12 +46,12 @@ impl ThreadReader {
         })
     }
 
-    /// The row as it is now, if it changed lately: needs no transaction.
+    /// Returns the current row if it changed recently, without needing a transaction.
     pub fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
         self.snapshots.reader.latest(table, key)
     }
 
-    /// The reader, at a state that holds everything applied before this call. To be used before the next await.
+    /// Returns the reader, at a state that includes everything applied before this call. Use it before the next await.
     pub fn reader(&self) -> &Reader {
         let snapshots = &self.snapshots;
         let now = snapshots.generations.applied();
@@ -71,7 +70,7 @@ impl ThreadReader {
 }
 
 impl Snapshots {
-    /// Without a transaction each look-up sees the newest state by itself: slower, never wrong.
+    /// If the transaction cannot be started, each lookup reads the newest state on its own: slower, but still correct.
     fn begin(&self, generation: u64) {
         self.pinned.set(self.reader.pin().is_ok().then_some(generation));
     }
@@ -80,7 +79,7 @@ impl Snapshots {
         if self.pinned.take().is_some()
             && let Err(error) = self.reader.unpin()
         {
-            tracing::error!(error = %error, "a read transaction did not end");
+            tracing::error!(error = %error, "failed to end a read transaction");
         }
     }
 }

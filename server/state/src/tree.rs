@@ -1,7 +1,7 @@
-//! The tree of names below a mount: where a path stands in the tables, and which folders exist.
+//! The tree of names below a mount: maps paths to row keys and tracks which folders exist.
 //!
-//! A leaf's row key is the id of its folder followed by its sealed name. The folder's id is a keyed hash of the mount
-//! and the folder's path, so a look-up at any depth is one primary-key look-up; a listing is one range scan.
+//! A leaf's row key is the ID of its folder followed by its encrypted name. The folder's ID is a keyed hash of the
+//! mount and the folder's path, so a lookup at any depth is one primary-key lookup, and a listing is one range scan.
 
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Table};
@@ -10,14 +10,14 @@ use keyward_storage::Reader;
 use crate::draft::{Columns, Draft, PIECE_BYTES_MAX};
 use crate::error::{StateError, integrity, storage};
 
-/// The most folders above a leaf. WHY: each is a row, and all writes wait while they are made.
+/// Maximum number of folders above a leaf. Each is a row, and all other writes wait while they are created.
 const FOLDERS_ABOVE_MAX: usize = 100;
 
-/// Leaves looked at at a time: their values come along, so not too many.
+/// Leaves read per query. Small, because their values are read too.
 const LEAVES_PER_LOOK: usize = 16;
-/// Folders looked at at a time.
+/// Folders read per query.
 const FOLDERS_PER_LOOK: usize = 64;
-/// Bytes of a command that moving a leaf takes beside its value and its path.
+/// Estimated command bytes needed to move a leaf, beyond its value and path.
 const LEAF_OVERHEAD_BYTES: usize = 1024;
 
 /// The names below one mount, with the table that holds its leaves.
@@ -29,7 +29,7 @@ pub struct Tree {
     pub leaves: Table,
 }
 
-/// The last part of a path and the folder before it (empty at the root).
+/// Splits a path into its folder (empty at the root) and its last segment.
 pub(crate) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').map_or(("", path), |(folder, name)| (folder, name))
 }
@@ -42,10 +42,10 @@ impl Tree {
         names.key(names.folder(self.mount, folder.as_bytes()), name.as_bytes())
     }
 
-    /// Makes the folders above `path` exist. For a leaf that is about to be created.
+    /// Creates any missing folders above `path`. Call before creating a leaf.
     ///
     /// # Errors
-    /// There would be more than [`FOLDERS_ABOVE_MAX`]; a row cannot be read.
+    /// There would be more than [`FOLDERS_ABOVE_MAX`], or a row cannot be read.
     pub fn add_folders(self, draft: &mut Draft<'_>, path: &str) -> Result<(), StateError> {
         if path.matches('/').count() > FOLDERS_ABOVE_MAX {
             return Err(StateError::invalid(format!("path is more than {FOLDERS_ABOVE_MAX} folders deep")));
@@ -54,7 +54,7 @@ impl Tree {
         while !folder.is_empty() {
             let key = self.key(draft.keyring(), folder);
             if draft.exists(Table::Folders, &key)? {
-                return Ok(()); // and so do those above it
+                return Ok(()); // its ancestors exist too
             }
             draft.put(Table::Folders, &key, Columns::default(), b"")?;
             folder = split(folder).0;
@@ -62,7 +62,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Takes away the folders above `path` that have become empty. For a leaf that was just removed.
+    /// Removes the folders above `path` that have become empty. Call after removing a leaf.
     ///
     /// # Errors
     /// A row cannot be read.
@@ -85,7 +85,7 @@ impl Tree {
     /// Names in `folder` (empty: the root), sorted by bytes; sub-folders end in `/`.
     ///
     /// # Errors
-    /// A row cannot be read or a name does not open.
+    /// A row cannot be read or a name cannot be decrypted.
     pub fn list(self, keyring: &Keyring, reader: &Reader, folder: &str) -> Result<Vec<String>, StateError> {
         let parent = keyring.names().folder(self.mount, folder.as_bytes());
         let mut out = Vec::new();
@@ -101,7 +101,7 @@ impl Tree {
     /// All leaves below `folder`, relative to it, sorted by bytes.
     ///
     /// # Errors
-    /// A row cannot be read or a name does not open.
+    /// A row cannot be read or a name cannot be decrypted.
     pub fn scan(self, keyring: &Keyring, reader: &Reader, folder: &str) -> Result<Vec<String>, StateError> {
         let mut out = Vec::new();
         let mut folders = vec![String::new()];
@@ -123,9 +123,9 @@ impl Tree {
         Ok(out)
     }
 
-    /// Removes leaves of both tables and folders below the mount, the innermost first, as many as `left` and the command
-    /// take; `on_leaf` sees the table and key of each leaf before it goes. Takes from `left` what it removes, and says
-    /// whether nothing is left below the mount.
+    /// Removes the leaves of both tables and the folders below the mount, innermost first, until `left` reaches 0 or
+    /// the command is full. Calls `on_leaf` with each leaf's table and key before removing it, and decrements `left`
+    /// for each row removed. Returns whether the mount is now empty.
     ///
     /// # Errors
     /// A row cannot be read.
@@ -136,7 +136,7 @@ impl Tree {
         mut on_leaf: impl FnMut(&mut Draft<'_>, Table, &[u8]) -> Result<(), E>,
     ) -> Result<bool, E> {
         let mut folder = String::new();
-        // On the way from the root to this folder: names of folders that are still to be looked into, by level.
+        // For each level from the root to this folder: the subfolders still to be visited.
         let mut way = vec![self.some_folders(draft, "")?];
         while let Some(inner) = way.last_mut() {
             if let Some(name) = inner.pop() {
@@ -167,7 +167,7 @@ impl Tree {
         Ok(true)
     }
 
-    /// Removes the leaves of one folder. Whether all are gone.
+    /// Removes the leaves of one folder. Returns whether all were removed.
     fn clear_leaves<E: From<StateError>>(
         self,
         draft: &mut Draft<'_>,
@@ -195,7 +195,7 @@ impl Tree {
         }
     }
 
-    /// Names of some of the folders in `folder`; none only if there are none.
+    /// Returns a batch of subfolder names of `folder`; empty only if there are none.
     fn some_folders(self, draft: &mut Draft<'_>, folder: &str) -> Result<Vec<String>, StateError> {
         let parent = draft.keyring().names().folder(self.mount, folder.as_bytes());
         let keys = draft.keys_below(Table::Folders, &parent.0, None, FOLDERS_PER_LOOK)?;
@@ -203,7 +203,7 @@ impl Tree {
     }
 }
 
-/// The name that a row's key seals.
+/// Decrypts the name in a row key.
 pub(crate) fn name_of(keyring: &Keyring, parent: Id, key: &[u8]) -> Result<String, StateError> {
     let name = keyring.names().open(parent, key.get(parent.0.len()..).unwrap_or_default()).map_err(integrity)?;
     Ok(String::from_utf8_lossy(&name).into_owned())
@@ -213,27 +213,27 @@ pub(crate) fn join(folder: &str, name: &str) -> String {
     if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
 }
 
-/// A way through all leaves of a mount that stands still, some at a time. Remembers where it is.
+/// A cursor that visits all leaves of a mount in batches. The mount must not change meanwhile.
 #[derive(Debug, Clone)]
 pub struct Walk {
     tree: Tree,
-    /// Folders to go through, the next one last.
+    /// Stack of folders still to be visited.
     folders: Vec<String>,
-    /// The last leaf that was seen in that folder.
+    /// The key of the last leaf visited in the current folder.
     after: Option<Vec<u8>>,
 }
 
 impl Walk {
-    /// From the beginning.
+    /// Creates a cursor at the start of the mount.
     pub fn of(mount: Id, leaves: Table) -> Self {
         Self { tree: Tree { mount, leaves }, folders: vec![String::new()], after: None }
     }
 
-    /// Paths of the next leaves: at most `limit`, and as many as one command of work in pieces takes when it moves them;
-    /// none at the end.
+    /// Returns the paths of the next leaves: at most `limit`, and no more than one command of a chunked move can hold.
+    /// Empty at the end.
     ///
     /// # Errors
-    /// A row cannot be read or a name does not open.
+    /// A row cannot be read or a name cannot be decrypted.
     pub fn some(&mut self, keyring: &Keyring, reader: &Reader, limit: usize) -> Result<Vec<String>, StateError> {
         let (mut paths, mut bytes) = (Vec::new(), 0);
         while let Some(folder) = self.folders.last().cloned() {
@@ -249,7 +249,7 @@ impl Walk {
             }
             for row in rows {
                 let path = join(&folder, &name_of(keyring, parent, &row.key)?);
-                // The value, and the path in the names of what comes and goes.
+                // The value, plus the path in the keys of the rows added and removed.
                 bytes += row.body.len() + 4 * path.len() + LEAF_OVERHEAD_BYTES;
                 if !paths.is_empty() && (paths.len() == limit || bytes > PIECE_BYTES_MAX) {
                     return Ok(paths);

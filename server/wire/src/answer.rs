@@ -1,4 +1,4 @@
-//! What goes back on the wire: the envelope of Vault's API, bare JSON, or nothing.
+//! API responses: Vault's response envelope, bare JSON, or no body.
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
@@ -10,22 +10,22 @@ pub use body::{Body, BoxError, Stream};
 
 mod body;
 
-/// The format of server-sent events.
+/// The media type of server-sent events.
 pub const EVENT_STREAM: &str = "text/event-stream";
 
-/// An answer before it is released.
+/// A response that has not yet been converted to HTTP.
 pub struct Answer {
     /// HTTP status.
     pub status: u16,
-    /// What stands in it.
+    /// The body.
     pub form: Form,
-    /// Seconds after which the same request may be sent again (`Retry-After`), where that is of use.
+    /// Seconds after which the request may be retried (`Retry-After`), if retrying can help.
     pub retry_after_s: Option<u64>,
-    /// Further header fields.
+    /// Additional headers.
     pub headers: Vec<(HeaderName, HeaderValue)>,
 }
 
-/// The shapes an answer can have.
+/// The kinds of response body.
 pub enum Form {
     /// The envelope with all its members.
     Envelope(Envelope),
@@ -33,13 +33,13 @@ pub enum Form {
     Empty,
     /// JSON without the envelope, ready to send.
     Bare(Vec<u8>),
-    /// A problem document of the native face.
+    /// A problem document of the native API.
     Problem(Vec<u8>),
     /// Not JSON: Prometheus text, a redirect's page.
     Text(&'static str, Vec<u8>),
-    /// A redirect to this location, with a page for those who look.
+    /// A redirect to this location, with an HTML body.
     Redirect(String, Vec<u8>),
-    /// What comes piece by piece, in this format, for as long as there is something to tell. It cannot be wrapped or repeated.
+    /// A streamed body of this media type. It cannot be wrapped or replayed.
     Stream(&'static str, Stream),
 }
 
@@ -50,22 +50,22 @@ pub struct Envelope {
     pub data: Option<Vec<u8>>,
     /// `auth` as JSON text.
     pub auth: Option<Vec<u8>>,
-    /// `wrap_info`. Boxed: few answers have it, and each is moved many times.
+    /// `wrap_info`. Boxed because few responses have it, and each response is moved many times.
     pub wrap_info: Option<Box<Value>>,
     /// `warnings`; empty is `null`.
     pub warnings: Vec<String>,
     /// `lease_duration` in seconds.
     pub lease_duration: i64,
-    /// Whether the members of `data` also stand at the top level (pre-0.10 clients read them there).
+    /// Whether the members of `data` are repeated at the top level (pre-0.10 clients read them there).
     pub injected: bool,
-    /// Accessor of the credential that the answer hands out: a wrapping names it.
+    /// Accessor of the credential that the response issues, reported when the response is wrapped.
     pub accessor: Option<String>,
-    /// Raw answers have no newline at the end and take no warnings about parameters.
+    /// Raw responses have no trailing newline and no parameter warnings.
     pub raw: bool,
 }
 
 impl Answer {
-    /// An answer in this form.
+    /// Creates a response with this status and body.
     pub fn new(status: u16, form: Form) -> Self {
         Self { status, form, retry_after_s: None, headers: Vec::new() }
     }
@@ -80,14 +80,14 @@ impl Answer {
         Self::new(200, Form::Envelope(Envelope { data: Some(data), ..Envelope::default() }))
     }
 
-    /// 200 with `data`, whose members also stand at the top level.
+    /// 200 with `data`, whose members are repeated at the top level.
     pub fn injected(data: &Value) -> Self {
         let injected = data.as_object().is_some_and(|map| !map.is_empty());
         let envelope = Envelope { data: Some(go_json::to_vec(data)), injected, ..Envelope::default() };
         Self::new(200, Form::Envelope(envelope))
     }
 
-    /// 200 with `auth` given as JSON text, of the token with this accessor, if it has one.
+    /// 200 with `auth` given as JSON text. `accessor` is the token's accessor, or empty if it has none.
     pub fn auth(auth: Vec<u8>, accessor: &str) -> Self {
         let accessor = (!accessor.is_empty()).then(|| accessor.to_owned());
         Self::new(200, Form::Envelope(Envelope { auth: Some(auth), accessor, ..Envelope::default() }))
@@ -98,7 +98,7 @@ impl Answer {
         Self::new(200, Form::Envelope(Envelope::default()))
     }
 
-    /// 200 with warnings only, or 204 where there are none.
+    /// 200 with only warnings, or 204 if there are none.
     pub fn warned(warnings: Vec<String>) -> Self {
         if warnings.is_empty() {
             return Self::no_content();
@@ -111,7 +111,7 @@ impl Answer {
         Self::new(204, Form::Empty)
     }
 
-    /// An answer with this status and no body.
+    /// A response with this status and no body.
     pub fn empty(status: u16) -> Self {
         Self::new(status, Form::Empty)
     }
@@ -123,12 +123,12 @@ impl Answer {
         Self::new(status, Form::Bare(text))
     }
 
-    /// A raw answer: an envelope with a status of its own (404 with the metadata of a deleted version).
+    /// A raw response: an envelope with a custom status, such as 404 with the metadata of a deleted version.
     pub fn raw(status: u16, data: Vec<u8>) -> Self {
         Self::new(status, Form::Envelope(Envelope { data: Some(data), raw: true, ..Envelope::default() }))
     }
 
-    /// Adds a warning, if the answer has a place for it.
+    /// Adds a warning. Does nothing unless the response is a non-raw envelope.
     pub fn warn(&mut self, warning: String) {
         if let Form::Envelope(envelope) = &mut self.form
             && !envelope.raw
@@ -137,7 +137,7 @@ impl Answer {
         }
     }
 
-    /// The body as it is sent, and as a wrapped response keeps it.
+    /// Returns the body as it is sent, and as it is stored for a wrapped response.
     pub fn body(&self, request: Id) -> Vec<u8> {
         match &self.form {
             Form::Envelope(envelope) => envelope.render(request),
@@ -146,7 +146,8 @@ impl Answer {
         }
     }
 
-    /// The HTTP response. `head` leaves the body out; so does a status that never has one (RFC 9110, section 6.4.1).
+    /// Converts to an HTTP response. The body is omitted if `head` is set or the status never has one (RFC 9110,
+    /// section 6.4.1).
     pub fn into_response(self, request: Id, head: bool) -> Response<Body> {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let has_content = !status.is_informational() && !matches!(self.status, 204 | 304);
@@ -193,14 +194,15 @@ impl Answer {
 }
 
 impl Envelope {
-    /// The members in Vault's order.
+    /// Serialises the envelope with its members in Vault's order.
     fn render(&self, request: Id) -> Vec<u8> {
         let data: &[u8] = self.data.as_deref().unwrap_or(b"null");
         let auth: &[u8] = self.auth.as_deref().unwrap_or(b"null");
         let mut out = Vec::with_capacity(data.len() * if self.injected { 2 } else { 1 } + auth.len() + 216);
         out.push(b'{');
         if self.injected {
-            // The members come first, so that the envelope's own win where a client lets the last one win.
+            // Injected members are written first, so that the envelope's own win in clients that take the last
+            // duplicate.
             out.extend_from_slice(data.get(1..data.len().saturating_sub(1)).unwrap_or_default());
             out.push(b',');
         }
@@ -236,7 +238,7 @@ impl std::fmt::Debug for Answer {
     }
 }
 
-/// The shape alone: what stands in it may be secret.
+/// Prints only the variant, since the content may be secret.
 impl std::fmt::Debug for Form {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
@@ -251,7 +253,7 @@ impl std::fmt::Debug for Form {
     }
 }
 
-/// Without `data`, `auth`, `wrap_info` and warnings.
+/// Omits `data`, `auth`, `wrap_info` and the warnings.
 impl std::fmt::Debug for Envelope {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Envelope")
@@ -286,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_may_be_secret_is_printed() {
+    fn debug_output_omits_secrets() {
         let mut envelope =
             Envelope { data: Some(b"hunter2".to_vec()), auth: Some(b"hunter2".to_vec()), ..Envelope::default() };
         envelope.wrap_info = Some(json!("hunter2").into());
@@ -298,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_without_content_has_none() {
+    fn omits_body_for_head_204_and_304() {
         for (status, head, length) in
             [(200, false, 3), (200, true, 0), (204, false, 0), (204, true, 0), (304, false, 0)]
         {
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn injected_members_stand_twice() {
+    fn injected_members_appear_twice() {
         let body: Value = serde_json::from_slice(&Answer::injected(&json!({"keys": ["a"]})).body(Id([0; 16]))).unwrap();
         assert_eq!(body["keys"], body["data"]["keys"]);
     }

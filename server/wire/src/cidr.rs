@@ -1,19 +1,19 @@
-//! Addresses and networks, as settings name those from which something may be used.
+//! IP addresses and networks, for settings that restrict the client's source address.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// An IP address, or a network of them. An address is a network of one, written without its length.
+/// An IP address or network. An address is a single-host network, displayed without its prefix length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cidr(IpNet);
 
 impl Cidr {
-    /// Reads an address or a network: `10.1.2.3`, `10.0.0.0/8`, `2001:db8::/32`.
+    /// Parses an address or a network: `10.1.2.3`, `10.0.0.0/8`, `2001:db8::/32`.
     ///
     /// # Errors
-    /// The text of the refusal. UNIX sockets, which Vault's text offers, are none that a client comes from.
+    /// Vault's error message. It mentions UNIX sockets, but they are not accepted, since no client connects from one.
     pub fn parse(text: &str) -> Result<Self, String> {
         let address = || text.parse::<IpAddr>().ok().map(|address| Self(address.to_canonical().into()));
         Self::network(text).or_else(address).ok_or_else(|| {
@@ -21,10 +21,10 @@ impl Cidr {
         })
     }
 
-    /// Reads a network. Settings of secret ids take no plain address.
+    /// Parses a network. Secret ID settings do not accept a plain address.
     ///
     /// # Errors
-    /// The text of the refusal.
+    /// The error message for the client.
     pub fn parse_network(text: &str) -> Result<Self, String> {
         Self::network(text).ok_or_else(|| format!("invalid CIDR address: {text}"))
     }
@@ -35,25 +35,24 @@ impl Cidr {
         IpNet::new(address.parse().ok()?, length).ok().map(Self)
     }
 
-    /// Whether the address is one of these. An IPv4 address counts as such also where a socket for both kinds gives it as
-    /// IPv6.
+    /// Returns whether the network contains `address`. An IPv4-mapped address from a dual-stack socket counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }
 
-    /// Whether all addresses of `other` are among these.
+    /// Returns whether this network contains all of `other`.
     pub fn covers(&self, other: &Self) -> bool {
         self.0.contains(&other.0)
     }
 }
 
-/// Whether something that is bound to these addresses and networks may be used from `source`. Without any it is not bound; a
-/// text that is none holds no address.
+/// Returns whether `source` lies within one of `bounds`. An empty list permits every address; an unparsable entry
+/// matches none.
 pub fn permits(bounds: &[String], source: IpAddr) -> bool {
     bounds.is_empty() || bounds.iter().any(|text| Cidr::parse(text).is_ok_and(|bound| bound.contains(source)))
 }
 
-/// Whether each of `inner` lies within one of `outer`. Without any in `outer` everything does.
+/// Returns whether each of `inner` lies within one of `outer`. An empty `outer` covers everything.
 pub fn cover(outer: &[Cidr], inner: &[Cidr]) -> bool {
     outer.is_empty() || inner.iter().all(|inner| outer.iter().any(|outer| outer.covers(inner)))
 }
@@ -73,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_that_are_taken_and_how_they_are_shown() {
+    fn parses_and_displays_accepted_forms() {
         for (given, shown) in [
             ("10.0.0.0/8", "10.0.0.0/8"),
             ("10.1.2.3/8", "10.1.2.3/8"),
@@ -88,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_vaults_words() {
+    fn error_messages_match_vault() {
         let unable =
             "error parsing address \"zz\": Unable to convert \"zz\" to an IPv4 or IPv6 address, or a UNIX Socket";
         assert_eq!(Cidr::parse("zz").unwrap_err(), unable);
@@ -102,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_come() {
+    fn permits_only_addresses_within_bounds() {
         let bounds = ["10.1.2.3/8", "192.168.7.1", "2001:db8::/32", "rubbish"].map(str::to_owned);
         for (source, fine) in [
             ("10.200.0.1", true),
@@ -115,7 +114,7 @@ mod tests {
         ] {
             assert_eq!(permits(&bounds, source.parse().unwrap()), fine, "{source}");
         }
-        assert!(!permits(&bounds[3..], "10.0.0.1".parse().unwrap()), "what cannot be read opens nothing");
+        assert!(!permits(&bounds[3..], "10.0.0.1".parse().unwrap()), "an unparsable bound permits nothing");
         assert!(permits(&[], "11.0.0.1".parse().unwrap()));
         assert!(permits(&["::ffff:10.0.0.1".to_owned()], "10.0.0.1".parse().unwrap()));
     }

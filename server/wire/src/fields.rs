@@ -1,7 +1,7 @@
-//! The parameters of a request, and their coercion to the types that endpoints declare.
+//! Request parameters, and their coercion to the types that endpoints declare.
 //!
-//! Vault takes `"3"`, `3`, `true` and `0x3` where it wants a number; clients and recordings depend on what is taken,
-//! and on the text of what is not. The rules are OpenBao 2.6.2's.
+//! Vault accepts `"3"`, `3`, `true` and `0x3` for a number. Clients and recorded tests depend on what is accepted and
+//! on the error messages. The rules are those of OpenBao 2.6.2.
 
 mod coerce;
 
@@ -22,7 +22,7 @@ pub use coerce::{parse_bool, weak_int, weak_string};
 pub use query::BadForm;
 pub use schema::Field;
 
-/// A parameter as it came.
+/// A parameter before coercion.
 #[derive(Clone, Copy, Debug)]
 pub enum Input<'a> {
     /// A member of a JSON body.
@@ -31,16 +31,16 @@ pub enum Input<'a> {
     Query(&'a [String]),
 }
 
-/// When an endpoint coerces its fields, which decides how its refusals begin.
+/// The stage at which an endpoint coerces its fields, which determines the prefix of the error message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Check {
     /// With the existence check of a create or update (KV `data/` and `metadata/`, roles).
     Existence,
-    /// In front of the handler: everything else.
+    /// Before the handler: all other endpoints.
     Handler,
 }
 
-/// A parameter that does not fit its type. The text is the caller's answer; the status is 400.
+/// A parameter that cannot be coerced to its type. The message is returned to the caller with status 400.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}error converting input for field \"{field}\": {why}", match check { Check::Existence => "", Check::Handler => "Field validation failed: " })]
 pub struct FieldError {
@@ -55,24 +55,24 @@ enum Source<'a> {
     Query(BTreeMap<String, Vec<String>>),
 }
 
-/// The parameters of one request. Every getter gives `None` where the caller did not give the field.
+/// The parameters of one request. Every getter returns `None` if the field is absent.
 pub struct Params<'a> {
     source: Source<'a>,
     check: Cell<Check>,
 }
 
 impl<'a> Params<'a> {
-    /// Of a JSON body; `None` is a body without data.
+    /// Creates the parameters of a JSON body; `None` is a body without data.
     pub fn from_body(body: Option<Object<'a>>, check: Check) -> Self {
         Self { source: body.map_or(Source::Nothing, Source::Body), check: Cell::new(check) }
     }
 
-    /// Of a query string (without the `?`). Pairs with a bad escape or a `;`, and the name `help`, are dropped.
+    /// Parses a query string (without the `?`). Pairs with a bad escape or a `;`, and the name `help`, are dropped.
     pub fn from_query(query: &str, check: Check) -> Self {
         Self { source: Source::Query(query::parse(query)), check: Cell::new(check) }
     }
 
-    /// Of a form body; several values of a name are joined by commas.
+    /// Parses a form body; several values of a name are joined by commas.
     ///
     /// # Errors
     /// [`BadForm`] for a bad escape, a `;`, more than 10 MiB or more than 1000 pairs.
@@ -80,12 +80,12 @@ impl<'a> Params<'a> {
         Ok(Self { source: Source::Query(query::parse_form(body)?), check: Cell::new(check) })
     }
 
-    /// From here on, refusals begin as those of the existence check do.
+    /// Makes subsequent errors use the prefix of [`Check::Existence`].
     pub fn check_existence(&self) {
         self.check.set(Check::Existence);
     }
 
-    /// The parameter as it came.
+    /// Returns the parameter without coercion.
     pub fn get(&self, field: &str) -> Option<Input<'_>> {
         match &self.source {
             Source::Nothing => None,
@@ -102,14 +102,14 @@ impl<'a> Params<'a> {
         }
     }
 
-    /// Forgets a query parameter that has done its work (`list=true`).
+    /// Removes a query parameter that has been handled, such as `list=true`.
     pub fn remove(&mut self, field: &str) {
         if let Source::Query(pairs) = &mut self.source {
             pairs.remove(field);
         }
     }
 
-    /// The names that came, each once, sorted by bytes.
+    /// Returns the distinct parameter names, sorted by bytes.
     pub fn names(&self) -> Vec<Cow<'_, str>> {
         let mut names: Vec<_> = match &self.source {
             Source::Nothing => Vec::new(),
@@ -120,7 +120,7 @@ impl<'a> Params<'a> {
         names
     }
 
-    /// Whether no parameter came.
+    /// Returns whether there are no parameters.
     pub fn is_empty(&self) -> bool {
         match &self.source {
             Source::Nothing => true,
@@ -140,15 +140,15 @@ impl<'a> Params<'a> {
         })
     }
 
-    /// A whole number; null and `""` are 0.
+    /// An integer; null and `""` are 0.
     ///
     /// # Errors
-    /// [`FieldError`] for anything that is not one, or beyond 64 bits.
+    /// [`FieldError`] for anything that is not a 64-bit integer.
     pub fn int(&self, field: &str) -> Result<Option<i64>, FieldError> {
         self.read(field, |input| coerce::int(input).map(Some))
     }
 
-    /// The same, where refusals say `int64`.
+    /// Like [`Params::int`], but error messages name the type `int64`.
     ///
     /// # Errors
     /// As [`Params::int`].
@@ -156,18 +156,18 @@ impl<'a> Params<'a> {
         self.read(field, |input| coerce::int64(input).map(Some))
     }
 
-    /// A yes or no; null and `""` are no.
+    /// A boolean; null and `""` are false.
     ///
     /// # Errors
-    /// [`FieldError`] for anything that is neither.
+    /// [`FieldError`] for anything that is not a boolean.
     pub fn bool(&self, field: &str) -> Result<Option<bool>, FieldError> {
         self.read(field, |input| coerce::bool(input).map(Some))
     }
 
-    /// A duration in whole seconds, cut towards zero; null is `None`.
+    /// A duration in whole seconds, truncated towards zero; null is `None`.
     ///
     /// # Errors
-    /// [`FieldError`] for what is no duration, and for negative ones.
+    /// [`FieldError`] for an invalid or negative duration.
     pub fn duration(&self, field: &str) -> Result<Option<i64>, FieldError> {
         self.read(field, |input| match coerce::duration(input)? {
             Some(seconds @ ..0) => Err(format!("cannot provide negative value '{seconds}'").into()),
@@ -178,12 +178,12 @@ impl<'a> Params<'a> {
     /// As [`Params::duration`], but it may be negative.
     ///
     /// # Errors
-    /// [`FieldError`] for what is no duration.
+    /// [`FieldError`] for an invalid duration.
     pub fn signed_duration(&self, field: &str) -> Result<Option<i64>, FieldError> {
         self.read(field, coerce::duration)
     }
 
-    /// Whole numbers: a list, one, or `"1,2,3"`; null and `""` are none.
+    /// Integers: a list, a single value, or `"1,2,3"`; null and `""` are an empty list.
     ///
     /// # Errors
     /// [`FieldError`] with a line for each bad item.
@@ -191,10 +191,10 @@ impl<'a> Params<'a> {
         self.read(field, |input| coerce::ints(input).map(Some))
     }
 
-    /// Strings: a list, one, or `"a,b"`, without the blanks around them; null and `""` are none.
+    /// Strings, trimmed: a list, a single value, or `"a,b"`; null and `""` are an empty list.
     ///
     /// # Errors
-    /// [`FieldError`] for lists and objects inside.
+    /// [`FieldError`] for nested lists and objects.
     pub fn strings(&self, field: &str) -> Result<Option<Vec<String>>, FieldError> {
         self.read(field, |input| coerce::strings(input).map(Some))
     }
@@ -207,7 +207,7 @@ impl<'a> Params<'a> {
         self.read(field, |input| coerce::map(input).map(Some))
     }
 
-    /// Names and texts: an object of scalars, `"k=v"`, or a list of such.
+    /// Key-value pairs: an object of scalars, `"k=v"`, or a list of either.
     ///
     /// # Errors
     /// [`FieldError`] for anything else.
@@ -215,7 +215,7 @@ impl<'a> Params<'a> {
         self.read(field, |input| coerce::pairs(input).map(Some))
     }
 
-    /// A moment: RFC 3339, or seconds since 1970; null is `None`.
+    /// A timestamp: RFC 3339 or Unix seconds; null is `None`.
     ///
     /// # Errors
     /// [`FieldError`] for anything else.
@@ -241,7 +241,7 @@ impl Parameters for Params<'_> {
             Source::Nothing => {}
             Source::Body(object) => {
                 for (name, value) in object.members() {
-                    // Each member was checked to be JSON when the body came in.
+                    // Each member was validated as JSON when the body was parsed.
                     let value = serde_json::from_str(value.text()).unwrap_or(Value::Null);
                     if !visit(&name, &value) {
                         return;

@@ -11,7 +11,8 @@ struct GoFormatter;
 impl Formatter for GoFormatter {
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
         let mut rest = fragment;
-        // Hardly a text has one, and bytes are looked through much faster than characters. 0xe2 begins the last two.
+        // Few strings contain these characters, and scanning bytes is much faster than scanning characters. 0xe2 is the
+        // first byte of U+2028 and U+2029.
         if !fragment.bytes().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2)) {
             return writer.write_all(fragment.as_bytes());
         }
@@ -32,8 +33,8 @@ impl Formatter for GoFormatter {
     }
 }
 
-/// A value whose members are written by the bytes of their names. WHY: in which order `serde_json` has them depends on what
-/// else is built with it.
+/// Serialises a value with its object keys sorted by bytes. The order in `serde_json` depends on which features other
+/// crates enable.
 struct Sorted<'a>(&'a Value);
 
 impl Serialize for Sorted<'_> {
@@ -50,15 +51,15 @@ impl Serialize for Sorted<'_> {
     }
 }
 
-/// `value` as JSON text.
+/// Serialises `value` as JSON text.
 pub fn to_vec(value: &Value) -> Vec<u8> {
     ordered_to_vec(&Sorted(value), 128)
 }
 
-/// The same of something whose members are in the order of their names already, and that has about so many `bytes`.
+/// Like [`to_vec`], for a value whose keys are already sorted. `bytes` is the estimated output size.
 pub fn ordered_to_vec(value: &impl Serialize, bytes: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes);
-    // Writing into memory has no failure.
+    // Writing to memory cannot fail.
     let written = value.serialize(&mut Serializer::with_formatter(&mut out, GoFormatter));
     debug_assert!(written.is_ok());
     out

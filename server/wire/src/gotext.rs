@@ -1,18 +1,20 @@
-//! Text as Go prints it: what its `unicode.IsPrint` lets through, and its quoted strings.
+//! Go's text formatting: `unicode.IsPrint` and quoted strings.
 //!
-//! Error texts of the compatible surface quote the caller's words, and clients and recordings compare them byte by byte.
+//! Error messages of the Vault-compatible API quote the caller's input, and clients and recorded tests compare them
+//! byte for byte.
 
 use std::fmt::Write as _;
 
 /// Whether Go's `unicode.IsPrint` holds: letters, marks, numbers, punctuation, symbols and the ASCII space.
 ///
-/// The standard library's Unicode is newer than that of Go 1.26 (15.0): what was assigned since is printable here.
+/// The standard library's Unicode is newer than that of Go 1.26 (15.0), so characters assigned since then are printable
+/// here.
 pub fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return c == ' ' || c.is_ascii_graphic();
     }
-    // WHY: the standard library knows the same classes, but shows them only through `escape_debug`, which leaves a
-    // printable character as it is. The letter in front keeps combining marks from being escaped for standing first.
+    // The standard library has the same classes, but exposes them only through `escape_debug`, which leaves printable
+    // characters unchanged. The leading letter prevents a combining mark from being escaped for being first.
     let mut buffer = [b'a'; 5];
     let used = 1 + c.encode_utf8(&mut buffer[1..]).len();
     std::str::from_utf8(&buffer[..used]).is_ok_and(|text| text.escape_debug().nth(1) == Some(c))
@@ -29,8 +31,8 @@ pub fn quote(text: &str) -> String {
     out
 }
 
-/// One byte of malformed input in single quotes, as Go's JSON scanner names it: a byte stands for the character of
-/// that number.
+/// Quotes one byte of malformed input as Go's JSON scanner does: in single quotes, as the character with that code
+/// point.
 pub fn quote_byte(byte: u8) -> String {
     let mut out = String::from("'");
     match byte {
@@ -70,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn printable_is_what_go_prints() {
+    fn is_printable_matches_go() {
         for c in ['a', ' ', '~', 'é', 'я', '語', '🔑', '\u{301}', '\u{fffd}', '"', '\\', '\'', '€'] {
             assert!(is_printable(c), "{c:?}");
         }
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_text_is_go_quoted() {
+    fn quoting_matches_go() {
         for (text, quoted) in [
             ("k", "\"k\""),
             ("a\tb\"\\", "\"a\\tb\\\"\\\\\""),

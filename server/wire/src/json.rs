@@ -1,9 +1,9 @@
 //! JSON bodies: checked against limits before anything is built, then used in place.
 //!
-//! [`Object::parse`] reads a body once, over the bytes, without building a tree: grammar, depth, number of strings and
-//! estimated memory, with the error texts of OpenBao 2.6.2. What it gives are slices of the body, so that a secret is
-//! stored as the exact bytes that came (and numbers keep their text). Only a body that could not be stored as it is
-//! (not UTF-8, lone surrogates, a name twice in one object) is written anew.
+//! [`Object::parse`] validates a body in one pass without building a tree: grammar, depth, number of strings and
+//! estimated memory, with the error messages of OpenBao 2.6.2. It returns slices of the body, so a secret is stored as
+//! the exact bytes received and numbers retain their text. Only a body that cannot be stored verbatim (invalid UTF-8,
+//! lone surrogates, duplicate keys) is re-encoded.
 
 mod scan;
 
@@ -23,26 +23,26 @@ pub use raw::{Elements, Kind, Members, Raw};
 pub use tape::{NodeId, Tape};
 pub use text::write_string;
 
-/// How much a body may ask of us.
+/// Limits on the complexity of a body.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Estimated memory of the decoded body, in bytes.
     pub memory_bytes_max: u64,
     /// Strings, keys included.
     pub strings_max: u64,
-    /// Arrays and objects inside each other.
+    /// Nesting depth of arrays and objects.
     pub depth_max: usize,
 }
 
 impl Limits {
-    /// What OpenBao 2.6.2 takes by default, but for the strings: it stops at 1000, which are 499 members of a secret.
+    /// The defaults of OpenBao 2.6.2, except for strings: its limit of 1000 allows only 499 members in a secret.
     pub const DEFAULT: Self = Self { memory_bytes_max: 34_078_720, strings_max: 65_536, depth_max: 10_000 };
 }
 
-/// Why a body was refused. The text is the caller's answer; the status is 400.
+/// An invalid request body. The message is returned to the caller with status 400.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum JsonError {
-    /// More than [`Limits`] allow.
+    /// The body exceeds the [`Limits`].
     #[error("refused JSON input due to high complexity: {0}")]
     TooComplex(&'static str),
     /// Not JSON, or not an object.
@@ -50,7 +50,7 @@ pub enum JsonError {
     Malformed(String),
 }
 
-/// The object a body consists of: its text, valid UTF-8 with no name twice in one object, and where its members are.
+/// The top-level object of a body: its text (valid UTF-8, no duplicate keys) and the positions of its members.
 pub struct Object<'a> {
     text: Cow<'a, str>,
     members: Vec<Member>,
@@ -64,12 +64,12 @@ struct Member {
 }
 
 impl<'a> Object<'a> {
-    /// Reads a body. Empty, blank and `null` bodies are `None`: no data.
+    /// Parses a body. Returns `None` for an empty, whitespace-only or `null` body.
     ///
-    /// More JSON after the first value is checked and counted, then ignored.
+    /// JSON after the first value is validated and counted against the limits, then ignored.
     ///
     /// # Errors
-    /// [`JsonError`], with the server's text.
+    /// [`JsonError`], with OpenBao's message.
     pub fn parse(body: &'a [u8], limits: &Limits) -> Result<Option<Self>, JsonError> {
         let found = scan::scan(body, limits)?;
         let Some(first) = found.object else {
@@ -94,7 +94,7 @@ impl<'a> Object<'a> {
         Raw::trusted(&self.text)
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.members.len()
     }

@@ -1,7 +1,7 @@
-//! What Vault's clients write and read: JSON, parameters, durations, and the envelope of answers. No I/O, no state.
+//! The wire formats of Vault's API: JSON, parameters, durations and the response envelope. No I/O, no state.
 //!
 //! Reading order: [`json`] (bodies), [`fields`] (parameters and their types), [`duration`], [`path`], [`media_type`],
-//! [`cidr`], [`answer`] (what goes back), [`go_json`] and [`gotext`] (text as Go writes it).
+//! [`cidr`], [`response`], [`go_json`] and [`gotext`] (Go's text formatting).
 
 pub mod json;
 

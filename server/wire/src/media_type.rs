@@ -1,13 +1,13 @@
-//! The content type of a patch, read by the rules of Go's `mime.ParseMediaType`: clients see its texts.
+//! Parses the content type of a patch like Go's `mime.ParseMediaType`, whose error messages clients see.
 
 use std::collections::BTreeMap;
 
 const INVALID_PARAMETER: &str = "mime: invalid media parameter";
 
-/// The media type in `text`, in lower case and without its parameters, which must be well formed.
+/// Returns the media type in `text`, in lower case and without its parameters, which must be well formed.
 ///
 /// # Errors
-/// What Go says of it.
+/// Go's error message.
 pub fn read(text: &str) -> Result<String, &'static str> {
     let (kind, mut rest) = text.split_at(text.find(';').unwrap_or(text.len()));
     let kind = kind.trim().to_lowercase();
@@ -15,7 +15,7 @@ pub fn read(text: &str) -> Result<String, &'static str> {
     let mut known = BTreeMap::new();
     while !rest.trim_start().is_empty() {
         let Some((name, value, after)) = parameter(rest.trim_start()) else {
-            // A semicolon may end it.
+            // A trailing semicolon is allowed.
             return if rest.trim() == ";" { Ok(kind) } else { Err(INVALID_PARAMETER) };
         };
         if known.insert(name, value.clone()).is_some_and(|before| before != value) {
@@ -39,7 +39,7 @@ fn check_kind(kind: &str) -> Result<(), &'static str> {
     }
 }
 
-/// Name and value of the parameter that `text` begins with, and what comes after it.
+/// Parses the parameter at the start of `text`. Returns its name, its value and the remaining text.
 fn parameter(text: &str) -> Option<(String, String, &str)> {
     let (name, rest) = token(text.strip_prefix(';')?.trim_start());
     let rest = rest.trim_start().strip_prefix('=').filter(|_| !name.is_empty())?.trim_start();
@@ -63,7 +63,7 @@ fn is_special(c: char) -> bool {
     "()<>@,;:\\\"/[]?=".contains(c)
 }
 
-/// The content of a quoted string whose first quote is taken off, and what comes after its last one.
+/// Parses a quoted string, given without its opening quote. Returns its content and the text after the closing quote.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut out = String::new();
     let mut chars = text.char_indices();
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_openbao_was_seen_to_say() {
+    fn matches_observed_openbao_behaviour() {
         let patch = "application/merge-patch+json";
         for fine in ["", ";", "; charset=utf-8", ";a=\"x;y\\\"z\"", " ; A = b ; c=d;", "; a=1; a=1", "; a=\"\""] {
             assert_eq!(read(&format!("Application/Merge-Patch+JSON{fine}")), Ok(patch.into()), "{fine}");
@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rubbish_never_panics(text in "[a/;= \"\\\\\r\u{e9}]{0,24}") {
+        fn arbitrary_input_never_panics(text in "[a/;= \"\\\\\r\u{e9}]{0,24}") {
             drop(read(&text));
         }
     }

@@ -1,6 +1,6 @@
-//! The shortest way to write a path, by the rules of Go's `path.Clean`: redirects and the places of mounts follow it.
+//! Path normalisation like Go's `path.Clean`, used for redirects and mount paths.
 
-/// The shortest path of the same meaning, without a trailing slash.
+/// Returns the shortest equivalent path, without a trailing slash.
 pub fn clean(path: &str) -> String {
     let rooted = path.starts_with('/');
     let mut segments: Vec<&str> = Vec::new();

@@ -16,7 +16,7 @@ fn write(record: &mut SecretRecord, created_by: Option<Arc<Attribution>>) {
     record.write(&KvConfig::default(), None, new, NOW).unwrap();
 }
 
-/// A secret with ten versions, as one program and one person left it.
+/// A secret with ten versions, written by a CI token and then changed by a user.
 fn record() -> SecretRecord {
     let mut record = SecretRecord::new(Id([1; 16]), NOW);
     write(&mut record, by("token-ci", Deed::Create));
@@ -30,7 +30,7 @@ fn record() -> SecretRecord {
     record
 }
 
-/// The actors of a version: created, deleted, destroyed it.
+/// Returns the actors that created, deleted and destroyed a version.
 fn actors(record: &SecretRecord, number: u64) -> [&str; 3] {
     let version = record.version(number).unwrap();
     [&version.created_by, &version.deleted_by, &version.destroyed_by]
@@ -42,7 +42,7 @@ fn last(record: &SecretRecord) -> (&str, &str) {
 }
 
 #[test]
-fn each_change_has_its_author() {
+fn each_change_is_attributed() {
     let mut record = record();
     assert_eq!(actors(&record, 3), ["token-ci", "-", "-"]);
     assert_eq!(actors(&record, 4), ["token-ci", "userpass-ann", "-"]);
@@ -59,11 +59,11 @@ fn each_change_has_its_author() {
     record.destroy(&[6]);
     record.attribute(&before, by("root", Deed::Destroy));
     assert_eq!(actors(&record, 6), ["token-ci", "-", "root"]);
-    assert_eq!(last(&record), ("token", "undelete"), "a destroyed version is no update");
+    assert_eq!(last(&record), ("token", "undelete"), "destroying a version is not an update");
 }
 
 #[test]
-fn a_version_whose_time_ran_out_is_deleted_by_nobody() {
+fn expired_version_has_no_deleted_by() {
     let mut record = SecretRecord::new(Id([1; 16]), NOW);
     record.delete_version_after = 1;
     write(&mut record, by("token-ci", Deed::Create));
@@ -77,7 +77,7 @@ fn a_version_whose_time_ran_out_is_deleted_by_nobody() {
 }
 
 #[test]
-fn attributions_cost_little_and_only_whoever_wants_them() {
+fn attributions_are_small_and_can_be_skipped() {
     let record = record();
     let mut plain = record.clone();
     plain.last_updated_by = None;
@@ -93,7 +93,7 @@ fn attributions_cost_little_and_only_whoever_wants_them() {
 }
 
 #[test]
-fn many_authors_and_long_names_have_bounds() {
+fn encodes_many_actors_and_truncates_long_names() {
     let mut record = SecretRecord::new(Id([1; 16]), NOW);
     record.max_versions = 100;
     let names: Vec<String> = (0..100).map(|number| format!("token-{number}")).collect();

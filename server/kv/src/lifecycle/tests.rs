@@ -8,7 +8,7 @@ const NOW: Timestamp = Timestamp(2_000_000_000_000);
 const ANY: KvConfig =
     KvConfig { max_versions: 0, cas_required: false, metadata_cas_required: false, delete_version_after: 0 };
 
-/// Version 1 in the status under test; version 2 is there to be another one.
+/// A record whose version 1 has the status under test; version 2 only serves as a second version.
 fn with(status: Status) -> SecretRecord {
     let mut record = SecretRecord::new(Id::ZERO, T0);
     let mut add = |status, blob| record.write(&ANY, None, NewVersion { status, blob, created_by: None }, T0).unwrap();
@@ -39,7 +39,7 @@ fn expect(record: &SecretRecord, alias: &str) -> Expected {
     Expected { version: record.aliases.get(alias).map(|pointer| pointer.version), revision: None }
 }
 
-/// One event on version 1: what became of it, or `None` if it was refused with a conflict of state.
+/// Applies `event` and returns version 1's status and deletion state, or `None` on a state conflict.
 fn outcome(
     status: Status,
     event: impl FnOnce(&mut SecretRecord) -> Result<(), LifecycleError>,
@@ -133,7 +133,7 @@ fn an_alias_guards_a_pending_version() {
 }
 
 #[test]
-fn of_two_promotions_one_wins() {
+fn only_one_of_two_promotions_succeeds() {
     let mut record = with(Status::Pending);
     let pending = NewVersion { status: Status::Pending, blob: 3, created_by: None };
     record.write(&ANY, None, pending, T0).unwrap();
@@ -147,7 +147,7 @@ fn of_two_promotions_one_wins() {
 }
 
 #[test]
-fn a_revision_tells_an_alias_that_came_back() {
+fn revision_detects_alias_moved_away_and_back() {
     let mut record = with(Status::Previous);
     let seen = record.aliases.current.unwrap();
     record.promote(1, expect(&record, "current"), Demote::Previous(None), NOW).unwrap();
@@ -168,7 +168,7 @@ fn a_revision_tells_an_alias_that_came_back() {
 }
 
 #[test]
-fn the_demoted_version_lapses_or_is_disabled() {
+fn demoted_version_expires_or_is_disabled() {
     let later = NOW.plus_seconds(60);
     let mut record = with(Status::Pending);
     record.promote(1, expect(&record, "current"), Demote::Previous(Some(later)), NOW).unwrap();
@@ -190,7 +190,7 @@ fn the_demoted_version_lapses_or_is_disabled() {
 }
 
 #[test]
-fn a_disabled_current_version_refuses_until_another_is_promoted() {
+fn disabled_current_version_is_unreadable_until_another_is_promoted() {
     let mut record = with(Status::Current);
     record.disable(1, Disable::Emergency, NOW).unwrap();
     assert_eq!(record.resolve(Selector::Current, NOW), Resolution::Disabled);
@@ -203,7 +203,7 @@ fn a_disabled_current_version_refuses_until_another_is_promoted() {
 }
 
 #[test]
-fn promotion_takes_next_along_and_refuses_deleted_versions() {
+fn promotion_clears_next_and_rejects_deleted_versions() {
     let mut record = with(Status::Pending);
     record.set_alias("next", 1, expect(&record, "next"), NOW).unwrap();
     let mut deleted = record.clone();
@@ -219,7 +219,7 @@ fn promotion_takes_next_along_and_refuses_deleted_versions() {
 }
 
 #[test]
-fn names_of_aliases() {
+fn validates_alias_names_and_count() {
     let mut record = with(Status::Previous);
     let absent = Expected { version: None, revision: None };
     for reserved in ["previous", "current"] {
@@ -243,7 +243,7 @@ fn names_of_aliases() {
 }
 
 #[test]
-fn retention_is_waited_for() {
+fn destroy_waits_for_retention_period() {
     let mut record = with(Status::Disabled);
     let until = T0.plus_seconds(604_800);
     assert_eq!(record.destroy_version(1, 604_800, NOW), Err(LifecycleError::Retained { until }));
@@ -256,7 +256,7 @@ fn retention_is_waited_for() {
 }
 
 #[test]
-fn a_whole_secret_is_deleted_and_brought_back() {
+fn deletes_and_undeletes_whole_secret() {
     let mut record = with(Status::Previous);
     record.soft_delete(Scope::Secret, NOW).unwrap();
     assert!(matches!(record.resolve(Selector::Current, NOW), Resolution::Deleted(_)));

@@ -31,7 +31,7 @@ fn refused(body: &str) -> String {
 }
 
 #[test]
-fn nothing_given_is_nothing_done() {
+fn change_without_settings_is_empty() {
     for body in ["{}", r#"{"metadata_cas":99}"#, r#"{"colour":"red"}"#, r#"{"delete_version_after":null}"#] {
         assert!(read(body, Verb::Write).unwrap().is_empty(), "{body}");
     }
@@ -41,7 +41,7 @@ fn nothing_given_is_nothing_done() {
 }
 
 #[test]
-fn a_write_changes_what_is_given() {
+fn write_changes_only_given_fields() {
     let mut record =
         made(r#"{"max_versions":5,"cas_required":true,"delete_version_after":"10m","custom_metadata":{"a":"1"}}"#);
     assert_eq!((record.metadata_version, record.newest), (1, 0));
@@ -74,7 +74,7 @@ fn a_patch_merges_and_null_resets() {
 }
 
 #[test]
-fn the_limits_hold_for_the_result_of_a_patch() {
+fn limits_apply_to_patch_result() {
     let entries = |from: usize, to: usize| {
         let entries: Vec<_> = (from..to).map(|i| format!("\"k{i}\":\"v\"")).collect();
         format!("{{\"custom_metadata\":{{{}}}}}", entries.join(","))
@@ -89,7 +89,7 @@ fn the_limits_hold_for_the_result_of_a_patch() {
 }
 
 #[test]
-fn refusals_have_openbaos_words() {
+fn error_messages_match_openbao() {
     let one = |why: &str| format!("1 error occurred:\n\t* custom_metadata validation failed: {why}\n\n");
     let long = |n: usize| "n".repeat(n);
     for (body, why) in [
@@ -163,12 +163,12 @@ fn metadata_cas_table() {
     ] {
         assert_eq!(change_it(change, config, own), outcome);
     }
-    // A key that a data write made starts at 0.
+    // A key created by a data write starts at 0.
     assert!(SecretRecord::new(Id::ZERO, T0).apply_metadata(&zero, &strict, T0).is_ok());
 }
 
 #[test]
-fn a_key_cannot_lift_what_the_mount_demands() {
+fn key_cannot_override_mount_cas_requirement() {
     let config = KvConfig { cas_required: true, metadata_cas_required: true, ..KvConfig::default() };
     let change = read(r#"{"cas_required":false,"metadata_cas_required":false}"#, Verb::Write).unwrap();
     assert_eq!(change.warnings(&KvConfig::default()), Vec::<&str>::new());

@@ -54,7 +54,7 @@ fn cas_table() {
 }
 
 #[test]
-fn cas_takes_what_openbao_takes() {
+fn cas_parsing_matches_openbao() {
     for (options, cas) in [
         ("{}", Ok(None)),
         ("null", Ok(None)),
@@ -79,7 +79,7 @@ fn cas_takes_what_openbao_takes() {
 }
 
 #[test]
-fn a_refused_write_changes_nothing() {
+fn rejected_write_changes_nothing() {
     let mut record = with_versions(3);
     let before = record.clone();
     let new = NewVersion { status: Status::Current, blob: 9, created_by: None };
@@ -88,7 +88,7 @@ fn a_refused_write_changes_nothing() {
 }
 
 #[test]
-fn the_window_opens_with_the_tenth_write() {
+fn oldest_version_is_set_by_tenth_write() {
     let mut record = with_versions(9);
     assert_eq!((record.oldest, numbers(&record).len()), (0, 9));
     assert_eq!(write(&mut record, &KvConfig::default(), 0), Written { number: 10, erase: vec![] });
@@ -98,7 +98,7 @@ fn the_window_opens_with_the_tenth_write() {
 }
 
 #[test]
-fn the_window_follows_key_and_mount_at_the_next_write() {
+fn changed_max_versions_applies_at_next_write() {
     let config = KvConfig::default();
     let mut record = SecretRecord::new(Id::ZERO, T0);
     record.max_versions = 2;
@@ -129,7 +129,7 @@ fn the_window_follows_key_and_mount_at_the_next_write() {
 }
 
 #[test]
-fn what_an_alias_of_peoples_own_holds_is_kept() {
+fn custom_alias_prevents_pruning() {
     let config = KvConfig { max_versions: 2, ..KvConfig::default() };
     let mut record = with_versions(2);
     let pointer = record.aliases.point(1);
@@ -166,7 +166,7 @@ fn a_write_moves_current_and_previous() {
 }
 
 #[test]
-fn deletion_is_a_mark_that_time_can_set() {
+fn delete_version_after_schedules_soft_deletion() {
     let config = KvConfig { delete_version_after: 10, ..KvConfig::default() };
     let mut record = SecretRecord::new(Id::ZERO, T0);
     write(&mut record, &config, 0);
@@ -176,14 +176,14 @@ fn deletion_is_a_mark_that_time_can_set() {
     assert!(matches!(record.resolve(Selector::Version(1), at(9)), Resolution::Live(_)));
     assert!(matches!(record.resolve(Selector::Version(1), at(10)), Resolution::Deleted(_)));
 
-    // A past deletion stays, one that lies ahead is brought forward; unknown numbers are passed over.
+    // A past deletion is unchanged, a future one is brought forward, and unknown numbers are skipped.
     assert!(record.delete(&[1, 2, 2, 0, -1, 9], at(12)));
     assert_eq!((deletion(&record, 1), deletion(&record, 2)), (Some(at(10)), Some(at(12))));
     assert!(!record.delete(&[1, 2], at(13)));
-    // Both are done by now: no clock brings them back.
+    // Both are now `Done`, so they are deleted even by an earlier clock.
     assert!(record.versions.iter().all(|version| version.is_deleted(T0)));
 
-    // Undelete counts anew, also on live versions; without a duration it clears.
+    // Undelete restarts the timer, also on live versions; without a duration it clears the deletion.
     assert!(record.undelete(&config, &[1, 3], at(20)));
     assert_eq!(deletion(&record, 1), Some(at(30)));
     assert!(record.undelete(&config, &[1], at(25)));
@@ -194,7 +194,7 @@ fn deletion_is_a_mark_that_time_can_set() {
 }
 
 #[test]
-fn destruction_is_final_and_keeps_the_mark() {
+fn destroy_is_final_and_preserves_deletion_time() {
     let mut record = with_versions(3);
     record.delete_current(at(1));
     assert_eq!(record.destroy(&[3, 1, 9, -1, 1]), [103, 101]);

@@ -1,7 +1,8 @@
-//! Changes of the set of seals. No change leaves a member without a regular seal that opens it.
+//! Changes to the set of seals. No change leaves a member without a regular seal that unseals it.
 //!
-//! The root key stays the same, so a change rewrites one row and is atomic. Key files are the exception: only its node can
-//! read a key file, so each member enrols its own, and a seal that key files replace stays until the last member has.
+//! The root key stays the same, so a change rewrites one row and is atomic. Key files are the exception: only its own
+//! node can read a key file, so each member enrols its own, and a seal that key files replace remains until the last
+//! member has enrolled.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use keyward_model::Id;
 use super::{SealName, SealRecord, Seals};
 use crate::error::StateError;
 
-/// A change of seals. With neither `set` nor `remove` it only proves that the keys of `with` are at hand.
+/// A change of seals. With neither `set` nor `remove`, it only verifies the keys of `with`.
 #[derive(Debug, Clone, Copy)]
 pub struct Change {
     /// The seal that is added, or gets new keys.
@@ -26,10 +27,10 @@ pub struct Change {
 }
 
 impl Seals {
-    /// Whether `change` may be made in a cluster of `members`.
+    /// Checks that `change` is allowed in a cluster of `members`.
     ///
     /// # Errors
-    /// Why not, and what to do.
+    /// [`StateError::Invalid`], with the reason and the remedy.
     pub fn check(&self, change: &Change, members: &[Id]) -> Result<(), StateError> {
         let refuse = |text: &'static str| Err(StateError::invalid(text));
         let authority = self.demand(change.with)?;
@@ -61,7 +62,7 @@ impl Seals {
         }
     }
 
-    /// Makes a change that the keys of `change.with` authorised. `record` is the new one for shares or a passphrase.
+    /// Applies a change authorised by the keys of `change.with`. `record` is the new record for shares or a passphrase.
     ///
     /// # Errors
     /// As [`Seals::check`].
@@ -78,7 +79,7 @@ impl Seals {
             return Ok(());
         }
         if change.set != record.map(SealRecord::name) {
-            return Err(StateError::internal("a change of seals lacks its record"));
+            return Err(StateError::internal("the new seal record is missing from a seal change"));
         }
         let touched = |name: SealName| [change.set, change.remove].contains(&Some(name));
         self.replace(|old| touched(old.name()), record.cloned());
@@ -105,7 +106,7 @@ impl Seals {
         self.transition.rollout.as_ref().is_some_and(|rollout| rollout.retiring.contains(&name))
     }
 
-    /// Takes the record of the new key file of `node`, if one is awaited.
+    /// Stores the record of the new key file of `node`, if the node has yet to enrol.
     pub fn enrol(&mut self, node: Id, record: SealRecord) {
         if self.awaits(node) {
             self.replace(|old| old.opens_at_start(node), Some(record));
@@ -129,7 +130,8 @@ impl Seals {
         self.transition.previous.take_if(|previous| previous.wrapped == record.wrapped);
     }
 
-    /// Keeps the authorising shares if they replace themselves without verification: they may be all that the operator has.
+    /// Retains the authorising shares if they are replaced without verification, since they may be all that the
+    /// operator has.
     fn update_previous(&mut self, change: &Change) {
         let authority = self.get(change.with).filter(|record| record.kind == "shamir").cloned();
         let named = [change.set, change.remove, Some(change.with)];
@@ -149,7 +151,7 @@ impl Seals {
     }
 }
 
-/// What the holders of keys agree to.
+/// The description that key holders are asked to approve.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.set, self.remove) {

@@ -1,4 +1,4 @@
-//! The seals of a state that comes from a backup.
+//! Seal handling when restoring a backup.
 
 use keyward_crypto::{KeyFileSeal, Keyring, RootKey};
 use keyward_model::{Change, Command, Entropy, Id, Outcome, Row, Secret, SecretBytes, Table, Timestamp};
@@ -9,17 +9,17 @@ use super::{SEALS, SealName, SealRecord, Seals, record};
 use crate::draft::Draft;
 use crate::error::{StateError, storage};
 
-/// The root key and the record that gave it, if `keys` open any of `records`, whichever node it belongs to.
+/// Returns the root key and the record it was unwrapped from, if `keys` unlock any of `records`, regardless of node.
 pub fn root_key<'a>(records: &'a [SealRecord], domain: Id, keys: &[SecretBytes]) -> Option<(RootKey, &'a SealRecord)> {
     records.iter().find_map(|record| Some((record.unlock(domain, keys).ok()?, record)))
 }
 
-/// Whether a node unseals itself by this record.
+/// Returns whether this is a key-file record, with which a node unseals itself.
 pub fn is_of_a_node(record: &SealRecord) -> bool {
     record.name() == SealName::KeyFile
 }
 
-/// `records` with these `keys` of `node` in place of the key files of all earlier nodes.
+/// Returns `records` with the key-file records of all earlier nodes replaced by records for these `keys` of `node`.
 ///
 /// # Errors
 /// The root key cannot be wrapped.
@@ -34,13 +34,13 @@ pub fn adopted(
         let record = record(&KeyFileSeal::new(key), root, domain, (1, 1), false, entropy)?;
         Ok(SealRecord { node: Some(node.to_uuid()), ..record })
     });
-    // The order says which seal is the primary one.
+    // Preserve the order, which determines the primary seal.
     let (before, after) = records.split_at(records.iter().position(is_of_a_node).unwrap_or(records.len()));
     let after = after.iter().filter(|record| !is_of_a_node(record));
     before.iter().cloned().map(Ok).chain(own).chain(after.cloned().map(Ok)).collect()
 }
 
-/// Replaces the records of the seals within a command. An unfinished change of key files was for the old members, and ends.
+/// Replaces the seal records within a command, and cancels any key-file rollout, since that was for the old members.
 ///
 /// # Errors
 /// A row cannot be read.
@@ -59,7 +59,7 @@ pub fn replace(store: &Store, keyring: &Keyring, records: &[SealRecord]) -> Resu
     rewrite(store, keyring, SEALS, &records)
 }
 
-/// Gives such a backup all `present` seals in place of its own, previous shares included.
+/// Replaces the seals of an unpacked, verified backup with all the `present` seals, including previous shares.
 ///
 /// # Errors
 /// The database fails.
@@ -68,7 +68,7 @@ pub fn keep(store: &Store, keyring: &Keyring, present: &Seals) -> Result<(), Sta
     rewrite(store, keyring, TRANSITION, &present.transition)
 }
 
-/// Writes a row of the configuration into a database that belongs to no node, and signs the new sum.
+/// Writes a config row directly into a database that no node is running on, and signs the new sum.
 fn rewrite(store: &Store, keyring: &Keyring, key: &[u8], body: &impl serde::Serialize) -> Result<(), StateError> {
     let old = store.reader().and_then(|reader| reader.row(Table::Config, key)).map_err(storage)?;
     let body = serde_json::to_vec(body).map_err(|error| StateError::internal(error.to_string()))?;

@@ -1,4 +1,4 @@
-//! The seals of an installation as a set: at most one of each name, and any one of them opens the root key.
+//! The set of an installation's seals: at most one of each name, any of which unwraps the root key.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ pub enum SealName {
     Passphrase,
     /// The recovery shares.
     Recovery,
-    /// Shares that a rekey without verification replaced. They are kept for a while, in case its answer was lost.
+    /// Shares replaced by an unverified rekey. They remain valid for a while, in case the rekey response was lost.
     Previous,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Transition {
     pub(super) previous: Option<SealRecord>,
 }
 
-/// Every member is to enrol a key file.
+/// A key-file rollout in progress: every member must enrol a key file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Rollout {
     /// Members whose present key file is to be replaced.
@@ -80,7 +80,7 @@ impl SealName {
         }
     }
 
-    /// What one key of this seal is called in a prompt.
+    /// The name for one key of this seal in a prompt.
     pub fn key(self) -> &'static str {
         match self {
             Self::KeyFile => "key file",
@@ -91,7 +91,7 @@ impl SealName {
         }
     }
 
-    /// Whether it is meant for every start, and not for an emergency.
+    /// Returns whether the seal is for routine unsealing rather than emergencies.
     pub fn is_regular(self) -> bool {
         matches!(self, Self::KeyFile | Self::Shamir | Self::Passphrase)
     }
@@ -114,7 +114,7 @@ impl SealRecord {
         }
     }
 
-    /// The root key, if `keys` open this record. A passphrase takes about 100 ms.
+    /// Unwraps the root key from this record with `keys`. A passphrase takes about 100 ms.
     ///
     /// # Errors
     /// [`OpenError::Keys`] or [`OpenError::Seal`].
@@ -141,7 +141,7 @@ impl Seals {
     /// Changes the seals within a command. Only rows that differ afterwards are written.
     ///
     /// # Errors
-    /// What `change` refuses, or a row cannot be read.
+    /// Any error from `change`, or a row cannot be read.
     pub fn edit(
         draft: &mut Draft<'_>,
         change: impl FnOnce(&mut Self) -> Result<(), StateError>,
@@ -179,10 +179,10 @@ impl Seals {
         self.named(name).next()
     }
 
-    /// The same for a seal that must exist.
+    /// Like [`Seals::get`], for a seal that must exist.
     ///
     /// # Errors
-    /// It does not; the message lists those that do.
+    /// The seal does not exist. The message lists those that do.
     pub fn demand(&self, name: SealName) -> Result<&SealRecord, StateError> {
         self.get(name).ok_or_else(|| {
             StateError::invalid(format!("this installation has no seal `{name}`; its seals are: {}", self.listed()))
@@ -194,8 +194,8 @@ impl Seals {
         self.records.iter().map(SealRecord::name).find(|name| name.is_regular())
     }
 
-    /// The seal that authorises a ceremony unless another is named. As in Vault, recovery shares stand in for a seal that
-    /// opens automatically.
+    /// The seal that authorises a ceremony by default. As in Vault, recovery shares are used in place of an auto-unseal
+    /// seal.
     pub fn authority(&self) -> Option<SealName> {
         match self.primary() {
             Some(SealName::KeyFile) | None if self.has(SealName::Recovery) => Some(SealName::Recovery),
@@ -203,7 +203,7 @@ impl Seals {
         }
     }
 
-    /// The seal that a share counts for unless another is named.
+    /// The seal that a submitted share applies to by default.
     pub fn of_shares(&self) -> Option<SealName> {
         [SealName::Shamir, SealName::Recovery].into_iter().find(|name| self.has(*name))
     }
@@ -219,7 +219,7 @@ impl Seals {
         self.records.iter().any(|record| record.opens_at_start(node) && record.unlock(self.domain, &keys).is_ok())
     }
 
-    /// The root key, if `keys` open this seal. The key file of any member counts.
+    /// Unwraps the root key from this seal with `keys`. Any member's key file is accepted.
     ///
     /// # Errors
     /// There is no such seal, or as [`SealRecord::unlock`].

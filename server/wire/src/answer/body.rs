@@ -1,4 +1,4 @@
-//! The body of a response: whole, or rarely one that comes in pieces.
+//! The HTTP response body: buffered or, rarely, streamed.
 
 use std::fmt;
 use std::pin::Pin;
@@ -7,32 +7,32 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 
-/// Why a stream broke off.
+/// The error that ends a stream early.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-/// What comes in pieces. It stays on the thread that answers.
+/// A streamed body. It stays on the thread that handles the request.
 pub type Stream = Pin<Box<dyn http_body::Body<Data = Bytes, Error = BoxError>>>;
 
 /// The body of every response.
 pub struct Body(Content);
 
 enum Content {
-    /// All at once; `None` once it is sent.
+    /// A buffered body; `None` once it is sent.
     Whole(Option<Bytes>),
     Stream(Stream),
 }
 
 impl Body {
-    /// All of it.
+    /// Creates a buffered body.
     pub fn new(bytes: Bytes) -> Self {
         Self(Content::Whole(Some(bytes).filter(|bytes| !bytes.is_empty())))
     }
 
-    /// One that comes in pieces.
+    /// Creates a streamed body.
     pub fn stream(stream: Stream) -> Self {
         Self(Content::Stream(stream))
     }
 
-    /// All of it, if it does not come in pieces.
+    /// Returns the bytes, unless the body is streamed.
     pub fn whole(&self) -> Option<&[u8]> {
         match &self.0 {
             Content::Whole(bytes) => Some(bytes.as_deref().unwrap_or_default()),
@@ -73,7 +73,7 @@ impl http_body::Body for Body {
     }
 }
 
-/// The shape alone: what stands in it may be secret.
+/// Prints only the kind of body, since the content may be secret.
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if matches!(self.0, Content::Whole(_)) { "Body(…)" } else { "Body(stream)" })

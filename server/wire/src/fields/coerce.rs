@@ -1,4 +1,4 @@
-//! One value to one type; the refusals are only the part after the name of the field.
+//! Coerces one value to one type. Errors hold only the part of the message that follows the field name.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,22 +12,22 @@ use crate::json::{Kind, Raw, write_string};
 
 type Why = Cow<'static, str>;
 
-/// The most items of a list of texts, and the most names with texts. WHY: each takes far more memory than its text, and most
-/// work is done for each of them.
+/// Maximum number of items in a string list or key-value map. Each takes far more memory than its text, and most
+/// processing is done per item.
 const ITEMS_MAX: usize = 1000;
 
-/// A whole number by the rules of the `int` type, from a value inside a body (`options.cas`).
+/// Coerces a value nested in a body (`options.cas`) by the rules of the `int` type.
 ///
 /// # Errors
-/// The reason, as it stands after the name of a field.
+/// The part of the message that follows the field name.
 pub fn weak_int(raw: Raw<'_>) -> Result<i64, Why> {
     int(Input::Json(raw))
 }
 
-/// A string by the rules of the `string` type, from a value inside a body; null is empty.
+/// Coerces a value nested in a body by the rules of the `string` type; null is empty.
 ///
 /// # Errors
-/// The reason, as it stands after the name of a field.
+/// The part of the message that follows the field name.
 pub fn weak_string(raw: Raw<'_>) -> Result<Cow<'_, str>, Why> {
     string(Input::Json(raw))
 }
@@ -49,7 +49,7 @@ pub(super) fn int(input: Input<'_>) -> Result<i64, Why> {
     int_at("", input)
 }
 
-/// The same under the other name that a number of 64 bits has.
+/// Like `int`, but error messages name the type `int64`.
 pub(super) fn int64(input: Input<'_>) -> Result<i64, Why> {
     named_int("", "int64", input)
 }
@@ -89,7 +89,7 @@ pub(super) fn duration(input: Input<'_>) -> Result<Option<i64>, Why> {
     duration::parse(&text).map(|nanos| Some(nanos / 1_000_000_000))
 }
 
-/// Seconds since 1970 until the last second of the year 9999.
+/// The last second of the year 9999, in Unix seconds.
 const SECONDS_MAX: i64 = 253_402_300_799;
 
 pub(super) fn time(input: Input<'_>) -> Result<Option<Timestamp>, Why> {
@@ -110,7 +110,7 @@ pub(super) fn time(input: Input<'_>) -> Result<Option<Timestamp>, Why> {
         Err(why) if is_number => return Err(format!("strconv.ParseInt: parsing {}: {why}", quote(&text)).into()),
         Err(_) => {}
     }
-    // WHY: the model's parser knows more spellings of RFC 3339 than Go does.
+    // The model's parser accepts more RFC 3339 spellings than Go does.
     let strict = text.as_bytes().get(10) == Some(&b'T') && text.is_ascii();
     Timestamp::parse_end(&text).filter(|_| strict).map(Some).ok_or_else(bad)
 }
@@ -138,12 +138,12 @@ fn split_ints(text: &str) -> Result<Vec<i64>, Why> {
     each(items.chunks(1).map(Input::Query), int_at)
 }
 
-/// The items of a list with commas.
+/// Splits a comma-separated list.
 fn split(text: &str) -> Result<std::str::Split<'_, char>, Why> {
     if text.matches(',').count() < ITEMS_MAX { Ok(text.split(',')) } else { Err(too_many()) }
 }
 
-/// The items of a JSON list of texts.
+/// Returns the items of a JSON string list.
 fn texts(list: Raw<'_>) -> Result<impl Iterator<Item = Input<'_>>, Why> {
     if list.elements().nth(ITEMS_MAX).is_none() { Ok(list.elements().map(Input::Json)) } else { Err(too_many()) }
 }
@@ -152,7 +152,7 @@ fn too_many() -> Why {
     format!("more than {ITEMS_MAX} items").into()
 }
 
-// WHY: OpenBao's text for a bad item echoes its value; a value does not belong into an error, so ours does not.
+// OpenBao's message for a bad item echoes its value. This one does not, because values must not appear in errors.
 pub(super) fn strings(input: Input<'_>) -> Result<Vec<String>, Why> {
     let item = |place: &str, input| {
         scalar(input).map(|text| text.trim().to_owned()).ok_or_else(|| unconvertible(place, "string", input))
@@ -197,7 +197,7 @@ pub(super) fn map(input: Input<'_>) -> Result<Cow<'_, str>, Why> {
     String::from_utf8(out).map(Cow::Owned).map_err(|_| "string field contains invalid UTF-8".into())
 }
 
-/// The members of the objects in a list and in the lists inside it; `None` if there is nothing but nulls.
+/// Merges the members of the objects in a list and its nested lists. Returns `None` if there are only nulls.
 fn merge_objects(list: Raw<'_>) -> Result<Option<BTreeMap<Cow<'_, str>, Raw<'_>>>, Why> {
     const DEPTH_MAX: usize = 64;
     let mut merged: Option<BTreeMap<_, _>> = None;
@@ -250,7 +250,7 @@ pub(super) fn pairs(input: Input<'_>) -> Result<BTreeMap<String, String>, Why> {
         .collect()
 }
 
-/// The members of an object, or of the objects in a list, if all are scalars; none for null.
+/// Returns the members of an object, or of the objects in a list, if all are scalars. Null has no members.
 fn scalar_members(input: Input<'_>) -> Option<BTreeMap<String, String>> {
     let Input::Json(raw) = input else {
         return None;
@@ -267,10 +267,10 @@ fn scalar_members(input: Input<'_>) -> Option<BTreeMap<String, String>> {
         .collect()
 }
 
-/// Bad items that a refusal names. WHY: what is told of an item may be much longer than the item.
+/// Maximum number of bad items listed in an error, since an item's message may be much longer than the item.
 const BAD_ITEMS_MAX: usize = 100;
 
-/// Coerces every item; the refusal has a line for each bad one.
+/// Coerces every item. The error has a line for each bad one.
 fn each<'a, T>(
     items: impl IntoIterator<Item = Input<'a>>,
     coerce: impl Fn(&str, Input<'a>) -> Result<T, Why>,
@@ -326,7 +326,7 @@ fn unconvertible(place: &str, wanted: &str, got: Input<'_>) -> Why {
     format!("'{place}' expected type '{wanted}', got unconvertible type '{got}'").into()
 }
 
-/// Go's `ParseInt(text, 0, 64)`: the base is told by a prefix, and `_` may stand between digits.
+/// Go's `ParseInt(text, 0, 64)`: a prefix selects the base, and `_` may separate digits.
 fn parse_int(text: &str) -> Result<i64, &'static str> {
     const SYNTAX: &str = "invalid syntax";
     let (negative, unsigned) = match text.as_bytes().first() {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-/// The longest form body, in bytes.
+/// Maximum size of a form body, in bytes.
 const FORM_BYTES_MAX: usize = 10 << 20;
 
-/// The most pairs of a form body. As many strings as a JSON body may have: each takes far more memory than its text.
+/// Maximum number of pairs in a form body, since each takes far more memory than its text. The same as OpenBao's limit
+/// on the strings of a JSON body.
 const FORM_PAIRS_MAX: usize = 1000;
 
-/// A form body that is refused. The status is 400.
+/// An invalid form body. The status is 400.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadForm {
     /// It does not parse, or is too long.

@@ -1,5 +1,5 @@
-//! What a path declares of its parameters: all of them are held to their types before its handler runs, also those that the
-//! verb does not use.
+//! The parameters that a path declares. All are type-checked before its handler runs, including those that the method
+//! does not use.
 
 use super::{FieldError, Params};
 
@@ -13,12 +13,12 @@ pub struct Field {
 /// The type of a field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
-    /// The path gives it, whatever else is said.
+    /// Captured from the path, which overrides any value in the request.
     Captured,
     Text,
     Int,
     Int64,
-    /// A limit of a listing: a number, or `max`.
+    /// A list limit: an integer, or `max`.
     Limit,
     Bool,
     Duration,
@@ -41,22 +41,22 @@ impl Field {
         Self { name, kind: Kind::Text }
     }
 
-    /// A whole number.
+    /// An integer.
     pub const fn int(name: &'static str) -> Self {
         Self { name, kind: Kind::Int }
     }
 
-    /// A whole number, where refusals say `int64`.
+    /// An integer whose error messages name the type `int64`.
     pub const fn int64(name: &'static str) -> Self {
         Self { name, kind: Kind::Int64 }
     }
 
-    /// A whole number, or `max`.
+    /// An integer, or `max`.
     pub const fn limit(name: &'static str) -> Self {
         Self { name, kind: Kind::Limit }
     }
 
-    /// A yes or no.
+    /// A boolean.
     pub const fn bool(name: &'static str) -> Self {
         Self { name, kind: Kind::Bool }
     }
@@ -71,12 +71,12 @@ impl Field {
         Self { name, kind: Kind::SignedDuration }
     }
 
-    /// Whole numbers.
+    /// A list of integers.
     pub const fn ints(name: &'static str) -> Self {
         Self { name, kind: Kind::Ints }
     }
 
-    /// Strings.
+    /// A list of strings.
     pub const fn texts(name: &'static str) -> Self {
         Self { name, kind: Kind::Texts }
     }
@@ -86,17 +86,17 @@ impl Field {
         Self { name, kind: Kind::Map }
     }
 
-    /// Names and texts.
+    /// Key-value pairs.
     pub const fn pairs(name: &'static str) -> Self {
         Self { name, kind: Kind::Pairs }
     }
 
-    /// A moment.
+    /// A timestamp.
     pub const fn time(name: &'static str) -> Self {
         Self { name, kind: Kind::Time }
     }
 
-    /// What it is called.
+    /// The parameter's name.
     pub const fn name(&self) -> &'static str {
         self.name
     }
@@ -123,15 +123,15 @@ impl Field {
 }
 
 impl Params<'_> {
-    /// Holds every field that came to its type.
+    /// Type-checks every declared field that is present.
     ///
     /// # Errors
-    /// [`FieldError`] of the first one, in the order of `fields`, that does not fit.
+    /// [`FieldError`] for the first invalid one, in the order of `fields`.
     pub fn check(&self, fields: &[Field]) -> Result<(), FieldError> {
         if self.is_empty() { Ok(()) } else { fields.iter().try_for_each(|field| field.check(self)) }
     }
 
-    /// The warnings about parameters that are none of `fields`, and about those that the path gives.
+    /// Returns warnings for parameters that are not in `fields`, and for those overridden by the path.
     pub fn warnings(&self, fields: &[Field]) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.is_empty() {

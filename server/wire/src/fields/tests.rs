@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::super::json::Limits;
 use super::*;
 
-/// Coerces the field `f` of the body `{"f":<value>}` at a handler and shows the outcome.
+/// Coerces the field `f` of the body `{"f":<value>}` with `Check::Handler`, stripping the prefix from any error.
 fn with<T>(value: &str, read: impl for<'p> Fn(&'p Params<'p>) -> Result<T, FieldError>) -> Result<T, String> {
     let body = format!("{{\"f\":{value}}}");
     let params = Params::from_body(Object::parse(body.as_bytes(), &Limits::DEFAULT).unwrap(), Check::Handler);
@@ -29,7 +29,7 @@ const SYNTAX: &str = "'' cannot parse value as 'int': strconv.ParseInt: invalid 
 const RANGE: &str = "'' cannot parse value as 'int': strconv.ParseInt: value out of range";
 
 #[test]
-fn refusals_begin_as_the_endpoint_does() {
+fn error_prefix_depends_on_check_stage() {
     for (check, text) in [
         (Check::Existence, "error converting input for field \"n\": "),
         (Check::Handler, "Field validation failed: error converting input for field \"n\": "),
@@ -236,7 +236,7 @@ fn pairs_and_times() {
 }
 
 #[test]
-fn warnings_name_what_was_not_used() {
+fn warns_about_unused_parameters() {
     let body = b"{\"data\":1,\"note\":2,\"also\":3,\"path\":4}";
     let params = Params::from_body(Object::parse(body, &Limits::DEFAULT).unwrap(), Check::Existence);
     let (data, path) = (Field::map("data"), Field::captured("path"));
@@ -265,7 +265,7 @@ fn queries_and_forms() {
 }
 
 #[test]
-fn a_refusal_does_not_grow_with_what_is_wrong() {
+fn error_message_length_is_bounded() {
     let strings = |count| with(&format!("[{}]", vec!["[]"; count].join(",")), |p| p.strings("f")).unwrap_err();
     assert_eq!(strings(100).lines().count(), 102);
     assert_eq!(strings(101).lines().count(), 103);
@@ -273,7 +273,7 @@ fn a_refusal_does_not_grow_with_what_is_wrong() {
 }
 
 #[test]
-fn lists_and_forms_have_a_thousand_parts_at_most() {
+fn lists_and_forms_are_limited_to_1000_items() {
     let form = |pairs: usize| Params::from_form("a&".repeat(pairs).as_bytes(), Check::Handler).err();
     assert_eq!((form(1000), form(1001)), (None, Some(BadForm::TooMany)));
     for (items, are_taken) in [(1000, true), (1001, false)] {
@@ -292,13 +292,13 @@ fn lists_and_forms_have_a_thousand_parts_at_most() {
 
 proptest! {
     #[test]
-    fn numbers_read_back(n: i64) {
+    fn integers_round_trip(n: i64) {
         prop_assert_eq!(int(&n.to_string()), Ok(Some(n)));
         prop_assert_eq!(int(&format!("\"{n}\"")), Ok(Some(n)));
     }
 
     #[test]
-    fn rubbish_never_panics(query in "[a-c=&%;+0-9_x\u{e9}]{0,30}", value in "[\\[\\]{},:\"a-f0-9.x_=-]{0,20}") {
+    fn arbitrary_input_never_panics(query in "[a-c=&%;+0-9_x\u{e9}]{0,30}", value in "[\\[\\]{},:\"a-f0-9.x_=-]{0,20}") {
         let mut all = vec![Params::from_query(&query, Check::Handler)];
         all.extend(Params::from_form(query.as_bytes(), Check::Handler));
         let body = format!("{{\"a\":{value}}}");

@@ -1,4 +1,4 @@
-//! The members of objects in the order of their names, as Go's encoder writes maps: the same values have the same text.
+//! Sorts object members by name, as Go's encoder does for maps, so that equal values have equal text.
 
 use std::borrow::Cow;
 
@@ -6,8 +6,8 @@ use super::raw::string_end;
 use super::tape::normalise;
 use super::text::decode;
 
-/// `value`, which is well-formed, with the members of every object by the bytes of their names. What stands so already is given
-/// back as it came.
+/// Returns the well-formed `value` with the members of every object sorted by the bytes of their names. An already
+/// sorted value is returned unchanged.
 pub fn in_order(value: &[u8]) -> Cow<'_, [u8]> {
     if is_in_order(value) {
         return Cow::Borrowed(value);
@@ -16,7 +16,7 @@ pub fn in_order(value: &[u8]) -> Cow<'_, [u8]> {
 }
 
 fn is_in_order(value: &[u8]) -> bool {
-    // Of each array and object that is open, the name that came last.
+    // For each open array or object, the last name seen.
     let mut open: Vec<Option<&[u8]>> = Vec::new();
     let mut string: &[u8] = &[];
     let mut at = 0;
@@ -30,7 +30,7 @@ fn is_in_order(value: &[u8]) -> bool {
             }
             b'{' | b'[' => open.push(None),
             b'}' | b']' => drop(open.pop()),
-            // What came before it is a name.
+            // The preceding string is a name.
             b':' => {
                 if let Some(last) = open.last_mut()
                     && last.replace(string).is_some_and(|before| !is_before(before, string))
@@ -45,7 +45,7 @@ fn is_in_order(value: &[u8]) -> bool {
     true
 }
 
-/// Whether one name comes before another, by what they mean.
+/// Returns whether `name` sorts before `other` after unescaping.
 fn is_before(name: &[u8], other: &[u8]) -> bool {
     let is_plain = |name: &[u8]| !name.contains(&b'\\');
     if is_plain(name) && is_plain(other) { name < other } else { decode(name) < decode(other) }

@@ -1,18 +1,18 @@
-//! One JSON value as its text, looked into without building a tree.
+//! Access to a JSON value through its text, without building a tree.
 
 use std::borrow::Cow;
 
 use super::scan::next_special;
 use super::text;
 
-/// What a value is.
+/// The type of a JSON value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// `null`
     Null,
     /// `true` or `false`
     Bool,
-    /// A number; its text is kept.
+    /// A number; its text is preserved.
     Number,
     /// A string.
     String,
@@ -22,7 +22,7 @@ pub enum Kind {
     Object,
 }
 
-/// The text of one well-formed JSON value, without blanks around it.
+/// The text of one well-formed JSON value, without surrounding whitespace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Raw<'a>(&'a str);
 
@@ -30,8 +30,8 @@ impl<'a> Raw<'a> {
     /// The value `null`.
     pub const NULL: Raw<'static> = Raw("null");
 
-    /// Takes text that was found well-formed before: part of a body that [`super::Object::parse`] took, or what the
-    /// server stored from one. Other text gives wrong answers, but no harm.
+    /// Wraps text that was already validated: part of a body accepted by [`super::Object::parse`], or a value stored
+    /// from one. Other text gives wrong results, but is safe.
     pub fn trusted(text: &'a str) -> Self {
         Self(text.trim_ascii())
     }
@@ -41,7 +41,7 @@ impl<'a> Raw<'a> {
         self.0
     }
 
-    /// What it is.
+    /// Returns the type of the value.
     pub fn kind(self) -> Kind {
         match self.0.as_bytes().first() {
             Some(b'{') => Kind::Object,
@@ -104,7 +104,7 @@ impl<'a> Iterator for Members<'a> {
     }
 }
 
-/// The next value in `text` after blanks and separators, and what follows it; `None` at the end of the container.
+/// Splits off the next value in `text`, skipping whitespace and separators. Returns `None` at the end of the container.
 fn split_value(text: &str) -> Option<(&str, &str)> {
     let text = text.trim_start_matches([' ', '\t', '\r', '\n', ',', ':']);
     let end = value_end(text.as_bytes());
@@ -139,7 +139,7 @@ fn value_end(bytes: &[u8]) -> usize {
     }
 }
 
-/// Where the string that starts at `at` ends.
+/// Returns the end offset of the string that starts at `at`.
 pub(super) fn string_end(bytes: &[u8], at: usize) -> usize {
     let mut at = at + 1;
     loop {
@@ -153,7 +153,7 @@ pub(super) fn string_end(bytes: &[u8], at: usize) -> usize {
     }
 }
 
-/// Where the number or word that starts at `at` ends.
+/// Returns the end offset of the number or literal that starts at `at`.
 pub(super) fn scalar_end(bytes: &[u8], at: usize) -> usize {
     let rest = bytes.get(at..).unwrap_or_default();
     let stop = |b: &u8| matches!(b, b' ' | b'\t' | b'\r' | b'\n' | b',' | b':' | b']' | b'}' | b'[' | b'{' | b'"');

@@ -1,17 +1,18 @@
-//! The one pass over a body: Go's token grammar with its error texts, the limits, and where the outer members are.
+//! Single-pass body scanner: checks Go's token grammar (with Go's error messages) and the limits, and locates the
+//! top-level members.
 
 use std::ops::Range;
 
 use super::{JsonError, Limits, Member, text};
 use crate::gotext::quote_byte;
 
-/// What the pass found in a body that is within the limits.
+/// The result of scanning a body that is within the limits.
 pub(super) struct Found {
-    /// Where the first value is, if it is an object; `None`: no value, or `null`.
+    /// The range of the first value, if it is an object; `None` for no value or `null`.
     pub(super) object: Option<Range<usize>>,
     /// The members of that object.
     pub(super) members: Vec<Member>,
-    /// Whether the bytes can be kept as they are: UTF-8, no lone surrogate, no name twice in one object.
+    /// Whether the bytes can be stored verbatim: valid UTF-8, no lone surrogates, no duplicate keys.
     pub(super) exact: bool,
 }
 
@@ -37,7 +38,7 @@ pub(super) fn scan(body: &[u8], limits: &Limits) -> Result<Found, JsonError> {
     scanner.finish()
 }
 
-/// What may come next, as in Go's `json.Decoder.Token`.
+/// The tokens allowed next, as in Go's `json.Decoder.Token`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     TopValue,
@@ -59,7 +60,7 @@ struct Open {
     names: usize,
 }
 
-/// How far the first value is.
+/// Scan progress of the first top-level value.
 enum First {
     Awaited,
     Open(usize),
@@ -191,7 +192,7 @@ impl Scanner<'_> {
         let escaped = self.string()?;
         let inside = start..self.at - 1;
         if self.in_first() {
-            // WHY: two spellings of one name differ in their escapes, so a name with one takes the slow road.
+            // Escapes allow two spellings of one name, so an escaped name takes the slow path.
             self.exact &= !escaped;
             self.names.push(hash(self.bytes.get(inside.clone()).unwrap_or_default()));
             if self.open.len() == 1 {
@@ -226,12 +227,12 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Reads the string at the cursor; says whether it has escapes.
+    /// Reads the string at the cursor. Returns whether it has escapes.
     fn string(&mut self) -> Result<bool, JsonError> {
         let start = self.at + 1;
         let mut at = start;
         let mut escaped = false;
-        // Length of the decoded text: what the escapes stand for is shorter than they are, replaced bytes are longer.
+        // For the decoded length: escapes shrink when decoded, and replaced invalid bytes grow.
         let mut saved = 0;
         let end = loop {
             at = next_special(self.bytes, at);
@@ -261,7 +262,7 @@ impl Scanner<'_> {
         Ok(escaped)
     }
 
-    /// The length of the escape at `at`, and of the text it stands for.
+    /// Returns the encoded and decoded lengths of the escape at `at`.
     fn escape(&mut self, at: usize) -> Result<(usize, usize), JsonError> {
         match self.bytes.get(at + 1) {
             None => Err(end_of_input()),
@@ -387,7 +388,7 @@ pub(super) fn next_special(bytes: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Bytes that are not part of UTF-8.
+/// Counts the bytes that are not valid UTF-8.
 fn stray_bytes(mut bytes: &[u8]) -> u64 {
     let mut count = 0;
     while let Err(error) = std::str::from_utf8(bytes) {
@@ -397,7 +398,8 @@ fn stray_bytes(mut bytes: &[u8]) -> u64 {
     count
 }
 
-/// FNV-1a. Two names that meet by chance (or malice) only cost a rewrite of the body, which looks at the names.
+/// FNV-1a. A collision, accidental or malicious, only causes the body to be re-encoded, which compares the actual
+/// names.
 fn hash(name: &[u8]) -> u64 {
     name.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }

@@ -15,7 +15,7 @@ pub struct NodeId(u32);
 struct Node {
     start: u32,
     end: u32,
-    /// The node after this one and all that is inside it.
+    /// Index of the first node after this one and its descendants.
     next: u32,
 }
 
@@ -72,7 +72,7 @@ impl<'a> Tape<'a> {
             .unwrap_or_default()
     }
 
-    /// What a node is.
+    /// Returns the type of a node.
     pub fn kind(&self, node: NodeId) -> Kind {
         match self.text(node).first() {
             Some(b'{') => Kind::Object,
@@ -101,15 +101,15 @@ impl<'a> Tape<'a> {
         std::iter::from_fn(move || Some((items.next()?, items.next()?)))
     }
 
-    /// What a string node says.
+    /// Returns the unescaped content of a string node.
     pub fn string(&self, node: NodeId) -> Cow<'a, str> {
         let text = self.text(node);
         decode(text.get(1..text.len().saturating_sub(1)).unwrap_or_default())
     }
 }
 
-/// Writes a value anew in Go's way: names sorted, of several equal ones the last, no blanks, replacement characters
-/// for what is not text. Numbers keep their text.
+/// Re-encodes a value as Go does: names sorted, the last duplicate wins, no whitespace, and invalid text replaced by
+/// U+FFFD. Numbers retain their text.
 pub(super) fn normalise(bytes: &[u8]) -> Option<String> {
     enum Step {
         Text(&'static str),

@@ -21,7 +21,7 @@ fn bodies_without_data() {
 }
 
 #[test]
-fn what_is_taken_is_kept_to_the_byte() {
+fn accepted_body_is_preserved_verbatim() {
     for body in [
         &b"{}"[..],
         b"{\"data\" : {\"a\":1}}",
@@ -35,14 +35,14 @@ fn what_is_taken_is_kept_to_the_byte() {
 }
 
 #[test]
-fn what_follows_the_first_value_is_checked_and_ignored() {
+fn trailing_values_are_validated_and_ignored() {
     for body in [&b"{\"a\":1}{\"a\":2}"[..], b"{\"a\":1} 12 null", b"{\"a\":1}{", b"{\"a\":1}[[{\"x\":"] {
         assert_eq!(parse(body), Ok(Some("{\"a\":1}".into())), "{body:?}");
     }
 }
 
 #[test]
-fn what_could_not_be_stored_as_it_is_is_written_anew() {
+fn unstorable_body_is_reencoded() {
     for (body, kept) in [
         (&b"{\"data\":{\"b\":1,\"a\":\"first\",\"a\":\"second\"}}"[..], "{\"data\":{\"a\":\"second\",\"b\":1}}"),
         (b"{\"data\":{\"a\":1},\"data\":{\"b\": 2.0}}", "{\"data\":{\"b\":2.0}}"),
@@ -56,7 +56,7 @@ fn what_could_not_be_stored_as_it_is_is_written_anew() {
 }
 
 #[test]
-fn refusals_have_the_servers_words() {
+fn error_messages_match_openbao() {
     for (body, why) in [
         (&b"{\"data\":{\"a\":1}"[..], "unexpected EOF"),
         (b"{\"a\":tr", "unexpected EOF"),
@@ -95,7 +95,7 @@ fn refusals_have_the_servers_words() {
 }
 
 #[test]
-fn limits_hold_at_their_edge() {
+fn limits_are_exact() {
     let flat = |n: usize| {
         let members: Vec<_> = (0..n).map(|i| format!("\"k{i}\":\"v\"")).collect();
         format!("{{\"data\":{{{}}}}}", members.join(","))
@@ -125,7 +125,7 @@ fn limits_hold_at_their_edge() {
 }
 
 #[test]
-fn escapes_and_stray_bytes_count_as_what_they_become() {
+fn escapes_and_invalid_bytes_count_at_decoded_size() {
     for (inside, length) in [
         (&b"abc"[..], 3),
         (b"\\n\\u0041\\\\", 3),
@@ -156,9 +156,9 @@ fn members_are_found_in_place() {
     assert_eq!(object.members().count(), object.len());
 }
 
-/// A long body of many small values, so that the passes are quick and do not recurse.
+/// Deeply nested values, to check that the passes are fast and do not recurse.
 #[test]
-fn deep_values_are_written_anew_without_recursion() {
+fn deep_values_are_reencoded_without_recursion() {
     let body =
         format!("{{\"a\":{}1{},\"a\":{}{}}}", "[".repeat(5000), "]".repeat(5000), "[".repeat(9000), "]".repeat(9000));
     assert_eq!(parse(body.as_bytes()), Ok(Some(format!("{{\"a\":{}{}}}", "[".repeat(9000), "]".repeat(9000)))));
@@ -194,7 +194,7 @@ proptest! {
     }
 
     #[test]
-    fn rubbish_never_panics(body in "[\\[\\]{}:,\"\\\\ualse01.e+ -]{0,40}", bytes: Vec<u8>) {
+    fn arbitrary_input_never_panics(body in "[\\[\\]{}:,\"\\\\ualse01.e+ -]{0,40}", bytes: Vec<u8>) {
         drop(Object::parse(&bytes, &Limits::DEFAULT));
         let ours = Object::parse(body.as_bytes(), &Limits::DEFAULT);
         if let Ok(theirs) = serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(&body) {
@@ -208,9 +208,9 @@ proptest! {
 }
 
 #[test]
-fn members_are_put_in_the_order_of_their_names() {
+fn members_are_sorted_by_name() {
     for (text, sorted) in [
-        // As it came, since it is in order: with its blanks, escapes and digits.
+        // Already sorted, so whitespace, escapes and digits are unchanged.
         ("{}", None),
         ("null", None),
         (r#"{ "a" : 1.0, "b":{"a":[{"x":1},{"a":2}],"b":"b:c" } }"#, None),
@@ -219,7 +219,7 @@ fn members_are_put_in_the_order_of_their_names() {
         (r#"{"a":{"b":12345678901234567890,"a":1E5}}"#, Some(r#"{"a":{"a":1E5,"b":12345678901234567890}}"#)),
         (r#"{"l":[3,{"10":1,"1":2,"2":3},1]}"#, Some(r#"{"l":[3,{"1":2,"10":1,"2":3},1]}"#)),
         (r#"{"a":{"z":1},"A":"<"}"#, Some(r#"{"A":"\u003c","a":{"z":1}}"#)),
-        // By what the names mean, not by how they are written.
+        // Names are compared after unescaping.
         (r#"{"a\nb":1,"a\"b":2}"#, None),
         (r#"{"a\"b":1,"a\nb":2}"#, Some(r#"{"a\nb":2,"a\"b":1}"#)),
         (r#"{"\u0062":1,"a":2}"#, Some(r#"{"a":2,"b":1}"#)),
@@ -232,7 +232,7 @@ fn members_are_put_in_the_order_of_their_names() {
 
 proptest! {
     #[test]
-    fn what_was_put_in_order_is_in_order(value in json()) {
+    fn sorting_is_idempotent(value in json()) {
         let text = value.to_string(); // sorted by the library
         prop_assert!(matches!(in_order(text.as_bytes()), Cow::Borrowed(_)));
         let turned = turned(&value);
@@ -242,7 +242,7 @@ proptest! {
     }
 
     #[test]
-    fn rubbish_has_some_order(bytes: Vec<u8>, text in "[\\[\\]{},:\"a1]{0,20}") {
+    fn sorting_arbitrary_input_never_panics(bytes: Vec<u8>, text in "[\\[\\]{},:\"a1]{0,20}") {
         drop(in_order(&bytes));
         drop(in_order(text.as_bytes()));
     }

@@ -1,10 +1,10 @@
-//! Strings in JSON: written as Go's encoder writes them, read as its decoder reads them.
+//! JSON string encoding and decoding, matching Go's `encoding/json`.
 
 use std::borrow::Cow;
 
 /// Appends `text` as a JSON string, quotes included.
 ///
-/// `< > &` and U+2028/2029 are escaped, so that an answer is safe inside HTML, as with Go's encoder.
+/// `< > &` and U+2028/2029 are escaped, so that a response is safe inside HTML, as with Go's encoder.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     let bytes = text.as_bytes();
@@ -35,9 +35,9 @@ pub fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
-/// What the inside of a JSON string (without its quotes, already found well-formed) means.
+/// Decodes the content of a well-formed JSON string, given without its quotes.
 ///
-/// Lone surrogates and bytes that are not UTF-8 become U+FFFD, one for each escape or byte.
+/// Lone surrogates and invalid UTF-8 become U+FFFD, one for each escape or byte.
 pub(super) fn decode(inside: &[u8]) -> Cow<'_, str> {
     if !inside.contains(&b'\\')
         && let Ok(text) = std::str::from_utf8(inside)
@@ -56,7 +56,7 @@ pub(super) fn decode(inside: &[u8]) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Reads one escape at the start of `bytes`, pushes its meaning and says how long it was.
+/// Decodes the escape at the start of `bytes` into `out`, and returns its length.
 fn push_escape(out: &mut String, bytes: &[u8]) -> usize {
     let plain = match bytes.get(1) {
         Some(b'b') => '\u{8}',
@@ -88,7 +88,7 @@ pub(super) fn unicode_escape(bytes: &[u8]) -> (Option<char>, usize) {
     (char::from_u32(first), 6)
 }
 
-/// The number of a `\uXXXX` escape at the start of `bytes`.
+/// The code unit of a `\uXXXX` escape at the start of `bytes`.
 pub(super) fn code_unit(bytes: &[u8]) -> Option<u32> {
     let digits = bytes.strip_prefix(b"\\u")?.get(..4)?;
     digits.iter().try_fold(0, |sum, digit| Some(sum * 16 + char::from(*digit).to_digit(16)?))
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_are_gos() {
+    fn escapes_match_go() {
         assert_eq!(
             written("<a>&\u{2028}\u{2029}\u{8}\u{c}\n\r\t\"\\/\u{1}\u{1f}\u{7f}é\u{2027}"),
             "\"\\u003ca\\u003e\\u0026\\u2028\\u2029\\b\\f\\n\\r\\t\\\"\\\\/\\u0001\\u001f\u{7f}é\u{2027}\""
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_text_becomes_the_replacement_character() {
+    fn invalid_text_becomes_replacement_character() {
         for (inside, text) in [
             (&b"plain"[..], "plain"),
             (b"\\u0061\\n\\/", "a\n/"),
@@ -153,7 +153,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn written_text_reads_back(text: String) {
+        fn strings_round_trip(text: String) {
             let json = written(&text);
             prop_assert_eq!(decode(&json.as_bytes()[1..json.len() - 1]), text.as_str());
             prop_assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
