@@ -14,7 +14,7 @@ pub enum StateError {
     #[error("the server is sealed")]
     Sealed,
     /// This node is not the leader. Nothing was changed.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     /// The write was submitted, but it is unknown whether it was committed.
     #[error("the outcome is not known")]
@@ -74,7 +74,7 @@ pub fn storage(error: StoreError) -> StateError {
 
 /// Logs a decryption failure and converts it. Damaged or foreign data is never served.
 pub fn integrity(error: CryptoError) -> StateError {
-    tracing::error!(error = %error, "a row or version does not open: the data was changed outside of Keyward");
+    tracing::error!(error = %error, "a row or version cannot be decrypted: the data was changed outside of Keyward");
     let detail = format!("integrity: {error}");
     // The other errors concern the keys: a keyring that was just rotated may not be loaded yet.
     match error {
@@ -90,7 +90,7 @@ pub(crate) fn submit(error: &SubmitError) -> StateError {
     match error {
         SubmitError::DiskFull { reserve_bytes } => {
             let mib = reserve_bytes.div_ceil(1 << 20);
-            let text = format!("the disk is full: nothing was written; writes are taken again when {mib} MiB are free");
+            let text = format!("the disk is full: nothing was written; writes resume when {mib} MiB are free");
             StateError::Busy(text.into())
         }
         SubmitError::Overloaded => StateError::Busy("too many writes are in progress; try again".into()),

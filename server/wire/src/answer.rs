@@ -234,7 +234,7 @@ impl Envelope {
 
 impl std::fmt::Debug for Answer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Answer").field("status", &self.status).field("form", &self.form).finish()
+        f.debug_struct("ApiResponse").field("status", &self.status).field("form", &self.form).finish()
     }
 }
 
@@ -296,7 +296,7 @@ mod tests {
         let printed = format!("{envelope:?} {:?}", Form::Bare(b"hunter2".to_vec()));
         assert!(!printed.contains("hunter2"), "{printed}");
         let answer = Answer::new(200, Form::Envelope(envelope));
-        assert_eq!(format!("{answer:?}"), "Answer { status: 200, form: Envelope(…) }");
+        assert_eq!(format!("{answer:?}"), "ApiResponse { status: 200, form: Envelope(…) }");
     }
 
     #[test]
