@@ -1,6 +1,6 @@
-//! What a record costs: render, link, append. The goal is 1 µs for the first two together.
+//! Cost of rendering, linking and appending a record. The target for the first two together is 1 µs.
 
-#![expect(clippy::expect_used, reason = "a benchmark that cannot run must say so")]
+#![expect(clippy::expect_used, reason = "a benchmark should panic if its setup fails")]
 
 use std::net::IpAddr;
 
@@ -38,7 +38,7 @@ fn records(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("record");
     group.throughput(Throughput::Elements(BATCH));
     for (name, durability) in [("kernel", Durability::Kernel), ("fsync", Durability::Fsync)] {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let key = AuditKey::from_seed(&Secret::new([1; 32])).expect("a key");
         let options = Options { segment_bytes: 64 << 20, durability, key };
         let journal = Journal::open(dir.path(), Id([1; 16]), 1, options).expect("a journal");

@@ -1,4 +1,4 @@
-//! The chain of one stream: where it stands, and how the next record is linked to it.
+//! The hash chain of one stream: its current state and the linking of new records.
 
 use keyward_crypto::chain::{genesis, next};
 use keyward_model::Timestamp;
@@ -7,18 +7,18 @@ use keyward_model::event::{Event, EventKind, EventOutcome, Ulid};
 use crate::checkpoint::{AuditKey, CHECKPOINT_EVENTS, CHECKPOINT_SECONDS, Checkpoint, Merkle};
 use crate::record::{HEX, Pieces, hex, number};
 
-/// Where a stream stands. Copied before a batch is linked, so that a write that fails takes the chain back.
+/// Current state of a stream's chain. Copied before a batch is linked, so that a failed write can be rolled back.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chain {
     /// `seq` of the last record; 0 before the first.
     pub(crate) seq: u64,
     /// Hash of the last record; the genesis before the first.
     pub(crate) hash: [u8; 32],
-    /// The highest Raft index that a record names; 0 if none does.
+    /// Highest Raft index in any record; 0 if there is none.
     pub(crate) last_index: u64,
-    /// The events that no checkpoint covers yet.
+    /// Merkle tree of the events not yet covered by a checkpoint.
     pub(crate) tree: Merkle,
-    /// When the first of them was.
+    /// Time of the oldest uncovered event.
     pub(crate) uncovered_since: Timestamp,
     /// Time of the latest record.
     pub(crate) latest: Timestamp,
@@ -26,7 +26,7 @@ pub(crate) struct Chain {
     pub(crate) prev_checkpoint: Option<[u8; 32]>,
 }
 
-/// What does not change along a stream.
+/// The stream's name, node and signing key, which never change.
 #[derive(Debug)]
 pub(crate) struct Signer {
     pub(crate) stream: String,
@@ -34,10 +34,11 @@ pub(crate) struct Signer {
     pub(crate) key: AuditKey,
 }
 
-/// The most bytes that linking adds to a record's pieces, but for the stream's name: `hash`, `prev`, `seq`, punctuation.
+/// Upper bound on the bytes that linking adds to a record (`hash`, `prev`, `seq`, punctuation), excluding the stream
+/// name.
 pub(crate) const LINK_BYTES_MAX: usize = 75 + 75 + 28 + 12 + 2;
 
-/// More bytes than any checkpoint record has, but for its two mentions of the stream's name.
+/// Upper bound on the size of a checkpoint record, excluding its two copies of the stream name.
 pub(crate) const CHECKPOINT_BYTES_MAX: usize = 1536;
 
 impl Chain {
@@ -53,7 +54,7 @@ impl Chain {
         }
     }
 
-    /// Writes all of `pieces` to `out` as lines, with checkpoints where they fall due.
+    /// Links all of `pieces` and writes them to `out` as lines, inserting checkpoints when they are due.
     pub(crate) fn link_all(&mut self, signer: &Signer, pieces: &Pieces, out: &mut Vec<u8>) {
         for record in 0..pieces.records.len() {
             let hash = self.link(&signer.stream, pieces, record, out);
@@ -69,12 +70,12 @@ impl Chain {
         }
     }
 
-    /// Whether there are events that have waited long enough for a checkpoint.
+    /// Whether the oldest uncovered event is old enough to require a checkpoint.
     pub(crate) fn checkpoint_due(&self, now: Timestamp) -> bool {
         self.tree.count() > 0 && now >= self.uncovered_since.plus_seconds(CHECKPOINT_SECONDS)
     }
 
-    /// What the node says about the stream as it stands, signed.
+    /// Returns a signed checkpoint of the current state.
     pub(crate) fn signed(&self, signer: &Signer) -> Vec<u8> {
         let says = Checkpoint {
             stream: &signer.stream,
@@ -88,13 +89,13 @@ impl Chain {
         says.sign(&signer.key, self.latest)
     }
 
-    /// Writes a checkpoint to `out`; without an event to cover there is nothing to say, and nothing is written.
+    /// Writes a checkpoint to `out`. Does nothing if there are no uncovered events.
     pub(crate) fn checkpoint(&mut self, signer: &Signer, out: &mut Vec<u8>) {
         if self.tree.count() == 0 {
             return;
         }
         let signed = self.signed(signer);
-        // The head is a hash, unique and at hand: the id needs no randomness of its own.
+        // The head hash is unique, so it serves as the random part of the ID.
         let mut random = [0; 10];
         random.copy_from_slice(&self.hash[..10]);
         let id = Ulid::from_parts(self.latest, random);
@@ -105,7 +106,7 @@ impl Chain {
         self.covered(hash);
     }
 
-    /// Takes in an event that is linked already and waits for a checkpoint.
+    /// Adds a linked event to those the next checkpoint will cover.
     pub(crate) fn covered_later(&mut self, hash: &[u8; 32], ts: Timestamp) {
         if self.tree.count() == 0 {
             self.uncovered_since = ts;
@@ -114,13 +115,13 @@ impl Chain {
         self.tree.push(hash);
     }
 
-    /// Takes in a checkpoint whose record has `hash`.
+    /// Marks all events as covered by the checkpoint record with this `hash`.
     pub(crate) fn covered(&mut self, hash: [u8; 32]) {
         self.tree = Merkle::new();
         self.prev_checkpoint = Some(hash);
     }
 
-    /// Writes one record as a line that names its place and the record before it; gives its hash.
+    /// Writes one record as a line, adding its `seq` and the previous record's hash. Returns its hash.
     fn link(&mut self, stream: &str, pieces: &Pieces, record: usize, out: &mut Vec<u8>) -> [u8; 32] {
         let cuts = pieces.records[record];
         let piece = |n: usize| {

@@ -1,4 +1,4 @@
-//! Checkpoints: a signed statement about a stream so far, written into the stream itself.
+//! Checkpoints: signed summaries of a stream, written into the stream itself.
 //!
 //! A checkpoint covers the events since the checkpoint before it (checkpoints themselves are covered by the chain): how
 //! many, the Merkle tree hash over their chain hashes (RFC 6962 §2.1), the last one's `seq` and `hash`, and the highest Raft
@@ -16,34 +16,35 @@ use crate::record::{hex, number};
 /// A checkpoint is due after this many events.
 pub const CHECKPOINT_EVENTS: u64 = 1000;
 
-/// A checkpoint is due when the oldest event that none covers is this old, in seconds.
+/// A checkpoint is due when the oldest uncovered event is this many seconds old.
 pub const CHECKPOINT_SECONDS: i64 = 10;
 
 const CONTEXT: &[u8] = b"keyward:audit:checkpoint:v1\0";
 
-/// A node's audit key: signs checkpoints, and nothing else.
+/// A node's audit key. Used only to sign checkpoints.
 pub struct AuditKey {
     pair: Ed25519KeyPair,
     public: [u8; 32],
 }
 
-/// Why a seed is not a key.
+/// The seed was rejected by the cryptographic library.
 #[derive(Debug, thiserror::Error)]
-#[error("the audit key was refused by the cryptographic library: restore it from a backup")]
+#[error("the audit key was rejected by the cryptographic library: restore it from a backup")]
 pub struct KeyError;
 
 impl AuditKey {
-    /// The key that belongs to `seed`: 32 random bytes that the caller keeps, since whoever has them signs as this node.
+    /// Derives the key from `seed`, 32 random bytes. The caller must keep the seed secret, since it allows signing as
+    /// this node.
     ///
     /// # Errors
-    /// [`KeyError`] if the library refuses it.
+    /// [`KeyError`] if the library rejects the seed.
     pub fn from_seed(seed: &Secret<[u8; 32]>) -> Result<Self, KeyError> {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed.expose()).map_err(|_| KeyError)?;
         let public = pair.public_key().as_ref().try_into().map_err(|_| KeyError)?;
         Ok(Self { pair, public })
     }
 
-    /// The public half: what a verifier needs.
+    /// Returns the public key, for verifiers.
     pub const fn public(&self) -> [u8; 32] {
         self.public
     }
@@ -55,20 +56,20 @@ impl fmt::Debug for AuditKey {
     }
 }
 
-/// What a checkpoint says.
+/// The contents of a checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Checkpoint<'a> {
     pub(crate) stream: &'a str,
     pub(crate) seq: u64,
     pub(crate) hash: [u8; 32],
-    /// The highest Raft index that the stream names so far, 0 if none: found again without reading it all.
+    /// Highest Raft index in the stream so far, or 0. Lets recovery find it without reading the whole stream.
     pub(crate) index: u64,
     pub(crate) count: u64,
     pub(crate) merkle_root: [u8; 32],
     pub(crate) prev_checkpoint: Option<[u8; 32]>,
 }
 
-/// A checkpoint as it was read: not yet believed.
+/// A parsed checkpoint whose signature has not been verified.
 #[derive(Debug)]
 pub(crate) struct Signed<'a> {
     pub(crate) says: Checkpoint<'a>,
@@ -78,7 +79,7 @@ pub(crate) struct Signed<'a> {
 }
 
 impl Checkpoint<'_> {
-    /// The canonical object, signed by `key`.
+    /// Returns the canonical JSON object, signed with `key`.
     pub(crate) fn sign(&self, key: &AuditKey, ts: Timestamp) -> Vec<u8> {
         let mut out = Vec::with_capacity(512);
         number(&mut out, "{\"count\":", self.count);
@@ -107,7 +108,7 @@ impl Checkpoint<'_> {
 }
 
 impl<'a> Signed<'a> {
-    /// Reads a canonical checkpoint object.
+    /// Parses a canonical checkpoint object.
     pub(crate) fn parse(object: &'a [u8]) -> Result<Self, NonCanonical> {
         let mut message = CONTEXT.to_vec();
         let (mut stream, mut seq, mut hash, mut index) = (None, None, None, None);
@@ -143,18 +144,18 @@ impl<'a> Signed<'a> {
         Ok(Self { says, key: key.ok_or(NonCanonical)?, signature: signature.ok_or(NonCanonical)?, message })
     }
 
-    /// Whether the signature is that of the key which the checkpoint names. Whose key that is, is another question.
+    /// Verifies the signature against the key embedded in the checkpoint. Does not check that the key is trusted.
     pub(crate) fn is_signed(&self) -> bool {
         UnparsedPublicKey::new(&ED25519, self.key).verify(&self.message, &self.signature).is_ok()
     }
 }
 
-/// Where a stream stood, as its node signed it: a checkpoint that others keep, so that an end that is cut off is missed.
+/// A signed checkpoint of a stream's head. Stored elsewhere, it makes truncation of the stream detectable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SignedHead {
-    /// The stream.
+    /// Stream name.
     pub stream: String,
-    /// `seq` of its last record then.
+    /// `seq` of the last record at the time of signing.
     pub seq: u64,
     /// Hash of that record.
     pub hash: [u8; 32],
@@ -164,19 +165,19 @@ pub struct SignedHead {
     pub text: String,
 }
 
-/// Why a text is not a signed head.
+/// Error parsing a [`SignedHead`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HeadError {
-    /// It is not a checkpoint as a node writes it.
+    /// The text is not a canonical checkpoint.
     #[error("this is not a checkpoint of an audit stream")]
     NotOne,
-    /// It is not what the key in it signed.
-    #[error("the signature of the checkpoint is false")]
+    /// The signature does not match the embedded key.
+    #[error("the checkpoint's signature is invalid")]
     BadSignature,
 }
 
 impl SignedHead {
-    /// Reads a checkpoint and checks its signature against the key that it names. Whose key that is, is another question.
+    /// Parses a checkpoint and verifies its signature against the embedded key. Does not check that the key is trusted.
     ///
     /// # Errors
     /// [`HeadError`].
@@ -236,7 +237,7 @@ fn node(left: &[u8; 32], right: &[u8; 32]) -> [u8; 32] {
 mod tests {
     use super::*;
 
-    /// RFC 6962 §2.1 as it is written there.
+    /// Literal implementation of RFC 6962 §2.1.
     fn tree_hash(leaves: &[[u8; 32]]) -> [u8; 32] {
         match leaves {
             [] => Sha256::digest([]).into(),
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_is_that_of_the_rfc() {
+    fn merkle_root_matches_rfc_6962() {
         let mut tree = Merkle::new();
         let mut leaves = Vec::new();
         for n in 0..200u8 {
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signature_covers_every_member() {
+    fn signature_covers_every_member() {
         let key = AuditKey::from_seed(&Secret::new([7; 32])).unwrap();
         let says = Checkpoint {
             stream: "n1-0001",

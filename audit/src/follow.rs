@@ -1,7 +1,7 @@
-//! Reading a stream while it is written: record after record, over the change of segments, never half a record.
+//! Tails a stream while it is being written, across segment rotations, never returning a partial record.
 //!
-//! A segment is zero-filled ahead of its records, so its size says nothing: the stream ends at the first zero byte. A record
-//! is there when its line is whole.
+//! Segments are zero-filled ahead of their records, so file size is meaningless: the stream ends at the first zero
+//! byte. A record becomes visible once its line is complete.
 
 use std::fs::File;
 use std::io;
@@ -12,34 +12,34 @@ use crate::journal::segments;
 use crate::line;
 use crate::reader::LINE_BYTES_MAX;
 
-/// What is read of a segment at a time, in bytes.
+/// Read buffer size in bytes.
 const CHUNK_BYTES: usize = 4 * LINE_BYTES_MAX;
 
-/// Follows one stream in one folder. The folder is only read.
+/// Read-only tail of one stream in one directory.
 #[derive(Debug)]
 pub struct Follower {
     dir: PathBuf,
     stream: String,
-    /// `seq` of the last record that was given or passed over.
+    /// `seq` of the last record returned or skipped.
     last: u64,
     open: Option<Open>,
 }
 
-/// What comes next in a stream.
+/// The next item in a stream.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Next<'a> {
-    /// A record, as it stands in its segment, with its newline.
+    /// A record exactly as stored, including its newline.
     Record {
-        /// Its number in the stream.
+        /// Sequence number in the stream.
         seq: u64,
         /// The line.
         line: &'a [u8],
     },
-    /// These records are not in the folder, the first and the last of them: their segment was moved away.
+    /// An inclusive range of records is missing because their segment was moved out of the directory.
     Missing(u64, u64),
-    /// A line that is no record, at this byte of this segment. It is passed over.
+    /// An invalid line in this segment at this byte offset. It is skipped.
     Damaged(PathBuf, u64),
-    /// Nothing more for now.
+    /// No more records are available yet.
     Nothing,
 }
 
@@ -57,10 +57,10 @@ struct Open {
     to: usize,
 }
 
-/// The streams in a folder, by name: of one node, its newest incarnation comes last.
+/// Lists the streams in a directory, sorted by name, so a node's incarnations are ordered oldest first.
 ///
 /// # Errors
-/// The folder cannot be read.
+/// The directory cannot be read.
 pub fn streams(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -74,12 +74,12 @@ pub fn streams(dir: &Path) -> io::Result<Vec<String>> {
 }
 
 impl Follower {
-    /// Follows `stream` from the record after `seq` on; 0 is the beginning.
+    /// Follows `stream` starting after record `seq`; 0 starts at the beginning.
     pub fn after(dir: &Path, stream: &str, seq: u64) -> Self {
         Self { dir: dir.to_path_buf(), stream: stream.to_owned(), last: seq, open: None }
     }
 
-    /// Follows `stream` from the last `records` on that are there.
+    /// Follows `stream` starting with the last `records` available records.
     ///
     /// # Errors
     /// A segment cannot be read.
@@ -88,23 +88,25 @@ impl Follower {
         let mut all = Self::after(dir, stream, newest);
         while all.next(u64::MAX)? != Next::Nothing {}
         let start = all.last.saturating_sub(records);
-        // Segments before this one may have been moved away: that is no gap in what was asked for.
+        // Older segments may have been moved away. Do not report them as a gap.
         let oldest = segments(dir, stream)?.first().map_or(0, |(first, _)| first.saturating_sub(1));
         Ok(Self::after(dir, stream, start.max(oldest)))
     }
 
-    /// The stream that is followed.
+    /// Returns the stream name.
     pub fn stream(&self) -> &str {
         &self.stream
     }
 
-    /// `seq` of the last record that was given or passed over.
+    /// `seq` of the last record returned or skipped.
     pub const fn last(&self) -> u64 {
         self.last
     }
 
-    /// What comes next, up to record `until`. Whoever knows how far the stream is written for good says so: a record that
-    /// did not fit on a full disk may be seen for a moment.
+    /// Returns the next item, up to record `until`.
+    ///
+    /// Callers that know the last committed `seq` should pass it: on a full disk, a record can be visible briefly
+    /// before it is rolled back.
     ///
     /// # Errors
     /// A segment cannot be read.
@@ -134,7 +136,7 @@ impl Follower {
                     continue;
                 }
                 self.last = seq;
-                // Borrowed anew: what is given lives as long as the follower is not asked again.
+                // Reborrow, so that the returned line lives until the next call.
                 let Some(open) = &self.open else { break };
                 return Ok(match parsed {
                     Some(seq) => Next::Record { seq, line: &open.buffer[from..to] },
@@ -146,7 +148,8 @@ impl Follower {
             else {
                 return Ok(Next::Nothing);
             };
-            // The next one is begun when this one is complete: what was not there a moment ago is there now.
+            // A new segment is created only after this one is complete, so read once more for records written since the
+            // last read.
             if next > seq && !looked_again {
                 looked_again = true;
                 continue;
@@ -169,7 +172,7 @@ impl Open {
         Ok(Self { path, file, first, seq: first, at: 0, buffer: vec![0; CHUNK_BYTES], from: 0, to: 0 })
     }
 
-    /// Where in the buffer the next whole line stands, with its newline; `None` if there is none yet.
+    /// Returns the buffer range of the next complete line, including its newline, or `None` if there is none yet.
     fn line(&mut self) -> io::Result<Option<(usize, usize)>> {
         let (mut seen, mut is_fresh) = (0, false);
         loop {
@@ -179,7 +182,7 @@ impl Open {
                     if is_fresh {
                         break;
                     }
-                    // There were zeros when this was read, and may be a record now.
+                    // These bytes were zeros when buffered, but may hold a record by now.
                     (self.to, seen) = (self.from, 0);
                     continue;
                 }
@@ -198,7 +201,7 @@ impl Open {
                 Err(error) => return Err(error),
             }
         }
-        // What stood here may be written at this moment: it is read anew.
+        // The remainder may be a write in progress. Discard it and read it again next time.
         self.to = self.from;
         Ok(None)
     }
@@ -228,7 +231,7 @@ mod tests {
         journal.append(&mut batch).unwrap();
     }
 
-    /// The numbers of all records that are there.
+    /// Returns the `seq` of every available record.
     fn all(follower: &mut Follower) -> Vec<u64> {
         let mut out = Vec::new();
         loop {
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn every_record_comes_once_as_it_is_written() {
+    fn yields_each_record_once_as_it_is_written() {
         let dir = TempDir::new().unwrap();
         let journal = journal(dir.path(), 1 << 20);
         let stream = journal.stream().to_owned();
@@ -264,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn no_record_comes_beyond_what_is_asked_for() {
+    fn stops_at_requested_seq() {
         let dir = TempDir::new().unwrap();
         let journal = journal(dir.path(), 1 << 20);
         write(&journal, 3);
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_since_the_last_look_is_seen_at_once() {
+    fn sees_new_records_immediately() {
         let dir = TempDir::new().unwrap();
         let journal = journal(dir.path(), 1 << 20);
         let mut follower = Follower::after(dir.path(), journal.stream(), 0);
@@ -286,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_moved_away_and_what_is_damaged_is_named() {
+    fn reports_missing_and_damaged_records() {
         let dir = TempDir::new().unwrap();
         let journal = journal(dir.path(), 1 << 20);
         (0..20).for_each(|_| write(&journal, 500));

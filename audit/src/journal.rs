@@ -1,8 +1,8 @@
-//! One stream on disk: records are linked, written in one piece, and durable before `append` comes back.
+//! The on-disk journal of one stream. Records are linked, written atomically and durable before `append` returns.
 //!
-//! Writing happens under a short lock, flushing outside of it: two threads' flushes overlap, and each covers everything
-//! that was written before it began. A thread of the journal's own zero-fills the segment ahead of the records, so that a
-//! flush never waits for the file system's metadata, and what is filled is also a reserve when the disk runs full.
+//! Writes happen under a short lock and flushes outside it, so flushes from several threads overlap; each covers
+//! everything written before it started. A background thread zero-fills the segment ahead of the records, so that a
+//! flush never waits for file system metadata. The filled space is also a reserve for when the disk is full.
 
 mod disk;
 
@@ -32,22 +32,22 @@ use disk::{Disk, Segment, sync_dir};
 pub use shared_flush::Flushed;
 use shared_flush::Queue;
 
-/// The size that a segment grows to, in bytes, unless told otherwise.
+/// Default segment size in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// When a record counts as written. There is no default: the weaker one must be chosen by name.
+/// When a record counts as written. There is no default, so the weaker mode must be chosen explicitly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durability {
-    /// When the disk has it: survives a power cut.
+    /// Flushed to disk. Survives power loss.
     Fsync,
-    /// When the kernel has it: survives a crash of the process, not one of the machine.
+    /// Handed to the kernel. Survives a process crash but not a machine crash.
     Kernel,
 }
 
-/// How a journal is kept.
+/// Journal options.
 #[derive(Debug)]
 pub struct Options {
-    /// A segment that would outgrow this many bytes is closed first; [`SEGMENT_BYTES`] is a good number.
+    /// A segment is rotated before it would exceed this size in bytes. [`SEGMENT_BYTES`] is a good default.
     pub segment_bytes: u64,
     /// When a record counts as written.
     pub durability: Durability,
@@ -55,28 +55,28 @@ pub struct Options {
     pub key: AuditKey,
 }
 
-/// Why a record was not written, or a journal not opened.
+/// Error opening or appending to a journal.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
-    /// No space. Nothing of the batch is in the stream; it can be appended again, and will succeed once there is space.
+    /// The disk is full. No part of the batch was written; it can be retried once there is space.
     #[error("no space left for the audit journal: free some and requests will be served again")]
     Full,
-    /// The disk did not take what was written, and what it holds is uncertain. The journal takes nothing any more: the
-    /// node must stop.
+    /// A write or flush failed and the state on disk is unknown. The journal rejects all further appends and the node
+    /// must stop.
     #[error("the audit journal could not be flushed ({0}): the node must stop; check the disk, then start it again")]
     Fatal(Arc<io::Error>),
-    /// A file or folder could not be made or opened. Nothing of the batch is in the stream.
+    /// A file or directory could not be created or opened. No part of the batch was written.
     #[error("{path}: {source}")]
     Io {
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A line that ends as a record does is not the record that belongs there: it was changed, or comes after another one
-    /// than it names. Another incarnation begins another stream beside it.
+    /// A complete line is not the expected record: it was modified, or does not link to its predecessor. A new
+    /// incarnation starts a separate stream next to the damaged one.
     #[error(
-        "{path}: audit record at byte {at} is damaged: keep the file as evidence, run `keyward audit verify`; to go on with a new stream, raise `incarnation` in identity.json by one"
+        "{path}: audit record at byte {at} is damaged: keep the file as evidence, run `keyward audit verify`; to continue with a new stream, increase `incarnation` in identity.json by one"
     )]
     Damaged {
         /// The segment.
@@ -84,7 +84,7 @@ pub enum JournalError {
         /// Offset of the line in bytes.
         at: u64,
     },
-    /// Another process writes this journal.
+    /// Another process has this journal open.
     #[error("{0}: another server uses this data folder: stop it first, or name another folder with --data")]
     InUse(PathBuf),
 }
@@ -103,10 +103,10 @@ pub struct Journal {
     _lock: File,
 }
 
-/// A thread's own way to flush a segment.
+/// A per-thread file handle for flushing a segment.
 ///
-/// WHY: Linux reports a failed write-back once per open file. Threads that shared one could see one failure and one false
-/// success; with a file of its own, each sees the failure.
+/// Linux reports a failed write-back once per open file. With a shared handle, one thread could see the failure and
+/// another a false success. With separate handles, each sees the failure.
 #[derive(Debug)]
 pub(crate) struct Flusher {
     segment: Arc<Segment>,
@@ -121,9 +121,9 @@ struct Shared {
     durability: Durability,
     disk: Disk,
     state: Mutex<State>,
-    /// The filler has something to do.
+    /// Signalled when the filler has work.
     work: Condvar,
-    /// The filler has done something.
+    /// Signalled when the filler finishes a chunk.
     filled: Condvar,
     queue: Queue,
     poisoned: AtomicBool,
@@ -133,34 +133,34 @@ struct Shared {
 struct State {
     chain: Chain,
     segment: Arc<Segment>,
-    /// Where the next record goes.
+    /// Offset of the next record.
     end: u64,
-    /// Up to where the file is allocated: never less than `end`, zeros in between.
+    /// End of the allocated space. At least `end`; the bytes in between are zeros.
     filled: u64,
-    /// The filler is writing zeros from `filled` on; nobody else may write there.
+    /// The filler is writing zeros starting at `filled`; no other thread may write there.
     filling: bool,
-    /// The filler met a full disk; it tries again after the next append.
+    /// The filler hit a full disk. It retries after the next append.
     no_space: bool,
-    /// The next segment, zero-filled up to here.
+    /// The preallocated next segment and its zero-filled length.
     next: Option<(Segment, u64)>,
-    /// Closed segments to be cut to their length.
+    /// Closed segments to truncate, with their final lengths.
     closed: Vec<(Arc<Segment>, u64)>,
     stop: bool,
 }
 
-/// The name of the stream of `node`'s `incarnation`.
+/// Returns the stream name for `node`'s `incarnation`.
 pub fn stream_name(node: Id, incarnation: u64) -> String {
     format!("{node}-{incarnation:04}")
 }
 
 impl Journal {
-    /// Opens the journal of `node`'s `incarnation` in `dir`, which is made if need be (mode 0700).
+    /// Opens the journal of `node`'s `incarnation` in `dir`, creating the directory (mode 0700) if needed.
     ///
-    /// A stream that exists is continued. What an unclean stop left unfinished at its end is cut off and reported by
-    /// [`Journal::cut`]; it was never acknowledged.
+    /// An existing stream is continued. An incomplete tail left by an unclean shutdown was never acknowledged; it is
+    /// truncated and reported by [`Journal::truncation`].
     ///
     /// # Errors
-    /// [`JournalError::Damaged`] if an earlier record was changed, [`JournalError::InUse`], `Full` or `Io`.
+    /// [`JournalError::Damaged`] if an earlier record was modified, [`JournalError::InUse`], `Full` or `Io`.
     pub fn open(dir: &Path, node: Id, incarnation: u64, options: Options) -> Result<Self, JournalError> {
         let failed = |source| io_error(dir, source);
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
@@ -204,12 +204,12 @@ impl Journal {
         Batch::new(self.node)
     }
 
-    /// Puts the batch into the stream, whole and in order, and empties it. When this comes back the records are as
-    /// durable as [`Options::durability`] says.
+    /// Appends the whole batch in order and clears it. On return, the records are as durable as [`Options::durability`]
+    /// requires.
     ///
     /// # Errors
-    /// [`JournalError`]; the batch is kept, to be appended again or cleared. After `Fatal` its records may or may not be
-    /// in the stream, and nothing can be appended any more.
+    /// [`JournalError`]. The batch is left intact, to be retried or cleared. After `Fatal`, its records may or may not
+    /// be in the stream, and all further appends fail.
     pub fn append(&self, batch: &mut Batch) -> Result<(), JournalError> {
         if batch.is_empty() {
             return Ok(());
@@ -222,11 +222,11 @@ impl Journal {
         Ok(())
     }
 
-    /// As [`Journal::append`], for a caller who has other work meanwhile: the journal's own thread flushes, once for all who
-    /// wait. The batch is empty when this comes back; its records are durable when the answer does.
+    /// Like [`Journal::append`], but a background thread flushes once for all waiting callers. The batch is empty on
+    /// return; its records are durable when the returned future resolves.
     ///
     /// # Errors
-    /// As [`Journal::append`].
+    /// See [`Journal::append`].
     pub fn append_shared(&self, batch: &mut Batch) -> Result<Flushed, JournalError> {
         if batch.is_empty() {
             return Ok(self.shared.no_ticket());
@@ -239,11 +239,11 @@ impl Journal {
         })
     }
 
-    /// As [`Journal::append`], without waiting for the disk: for records whose loss in a power cut can be made good from
-    /// the replicated log (see [`Journal::last_index`]).
+    /// Like [`Journal::append`], but does not flush. For records that can be recovered from the replicated log after
+    /// power loss (see [`Journal::last_index`]).
     ///
     /// # Errors
-    /// As [`Journal::append`].
+    /// See [`Journal::append`].
     pub fn append_lazy(&self, batch: &mut Batch) -> Result<(), JournalError> {
         if !batch.is_empty() {
             self.shared.write(batch)?;
@@ -252,7 +252,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Makes everything appended so far durable, whatever the mode.
+    /// Makes everything appended so far durable, regardless of the durability mode.
     ///
     /// # Errors
     /// [`JournalError::Fatal`].
@@ -261,19 +261,21 @@ impl Journal {
         self.shared.sync_segment(&segment)
     }
 
-    /// Writes a checkpoint if events have waited for one long enough at the moment `now`. Call it every few seconds: while
-    /// records come in, checkpoints take care of themselves, but the last ones before a pause need this.
+    /// Writes a checkpoint if one is due at `now`.
+    ///
+    /// Call this every few seconds. Appends write checkpoints automatically, but the last records before an idle period
+    /// rely on this call.
     ///
     /// # Errors
-    /// As [`Journal::append`].
+    /// See [`Journal::append`].
     pub fn checkpoint(&self, now: Timestamp) -> Result<(), JournalError> {
         self.checkpoint_if(now, |chain| chain.checkpoint_due(now))
     }
 
-    /// Writes a checkpoint over what none covers yet: the last one before a stop.
+    /// Writes a final checkpoint covering all remaining events, before shutdown.
     ///
     /// # Errors
-    /// As [`Journal::append`].
+    /// See [`Journal::append`].
     pub fn last_checkpoint(&self, now: Timestamp) -> Result<(), JournalError> {
         self.checkpoint_if(now, |chain| chain.tree.count() > 0)
     }
@@ -292,14 +294,14 @@ impl Journal {
         if self.shared.durability == Durability::Fsync { self.sync() } else { Ok(()) }
     }
 
-    /// The highest Raft index that a record of this stream names, 0 if none does: what the replicated log holds beyond it
-    /// has to be recorded again after a crash.
+    /// Returns the highest Raft index in this stream, or 0. After a crash, later entries of the replicated log must be
+    /// recorded again.
     pub fn last_index(&self) -> u64 {
         self.shared.lock().chain.last_index
     }
 
-    /// The ids of the records of [`Journal::last_index`], where they were the very last when the journal was opened: what
-    /// else belongs to that index may not have been written. Empty where another record followed.
+    /// Returns the IDs of the records for [`Journal::last_index`] if they ended the stream when it was opened, in which
+    /// case other records for that index may be missing. Empty if another record followed them.
     pub fn unfinished(&self) -> &[String] {
         &self.unfinished
     }
@@ -309,7 +311,7 @@ impl Journal {
         &self.shared.signer.stream
     }
 
-    /// The public key that the checkpoints of the stream are signed with.
+    /// Returns the public key that verifies the stream's checkpoints.
     pub fn public_key(&self) -> [u8; 32] {
         self.shared.signer.key.public()
     }
@@ -320,7 +322,7 @@ impl Journal {
         (chain.seq, chain.hash)
     }
 
-    /// Where the stream stands, made durable, and signed for others to keep; `None` before the first record.
+    /// Flushes the stream and returns its signed head for external storage, or `None` if there are no records.
     ///
     /// # Errors
     /// [`JournalError::Fatal`].
@@ -332,7 +334,7 @@ impl Journal {
         if chain.seq == 0 {
             return Ok(None);
         }
-        // What others remember must not be lost here. What stands before this segment was flushed when it was begun.
+        // A head stored elsewhere must not be lost locally. Earlier segments were flushed on rotation.
         self.shared.sync_segment(&segment)?;
         let signer = &self.shared.signer;
         let text = String::from_utf8_lossy(&chain.signed(signer)).into_owned();
@@ -340,7 +342,7 @@ impl Journal {
         Ok(Some(SignedHead { stream, seq: chain.seq, hash: chain.hash, key, text }))
     }
 
-    /// The hash of record `seq`, as its segment has it; `None` if there is no such record, or its segment was moved away.
+    /// Returns the stored hash of record `seq`, or `None` if there is no such record or its segment was moved away.
     ///
     /// # Errors
     /// [`JournalError::Io`].
@@ -354,14 +356,14 @@ impl Journal {
         self.opened_at
     }
 
-    /// What was cut off when the journal was opened.
+    /// Returns the tail that was truncated when the journal was opened, if any.
     pub const fn cut(&self) -> Option<&Cut> {
         self.cut.as_ref()
     }
 }
 
 impl Drop for Journal {
-    /// Ends the stream cleanly: flushed, and the file cut to its length.
+    /// Flushes the segment and truncates its zero padding.
     fn drop(&mut self) {
         self.shared.lock().stop = true;
         self.shared.work.notify_all();
@@ -373,7 +375,7 @@ impl Drop for Journal {
             let state = self.shared.lock();
             let (segment, end) = (Arc::clone(&state.segment), state.end);
             drop(state);
-            // A segment that stays too long is cut when it is opened again.
+            // If this fails, the segment is truncated when it is next opened.
             drop(segment.file.set_len(end).and_then(|()| segment.file.sync_all()));
         }
     }
@@ -401,8 +403,8 @@ impl Shared {
         self.put(&mut state, &chain, &batch.lines)
     }
 
-    /// The state, with room in the segment for `records` that have `bytes` before they are linked: nobody else writes
-    /// there, and the segment does not outgrow its size.
+    /// Locks the state once there is space for `records` records totalling `bytes` before linking: the filler is not
+    /// writing to that range, and the segment has been rotated if it would exceed its size.
     fn room(&self, bytes: usize, records: usize) -> Result<MutexGuard<'_, State>, JournalError> {
         let stream = self.signer.stream.len();
         let checkpoints = records / CHECKPOINT_EVENTS as usize + 2;
@@ -422,7 +424,7 @@ impl Shared {
         }
     }
 
-    /// Writes linked lines at the end of the segment and moves the chain on; or leaves both as they were.
+    /// Writes linked lines at the end of the segment and advances the chain. On error, both are unchanged.
     fn put(&self, state: &mut State, chain: &Chain, lines: &[u8]) -> Result<(), JournalError> {
         if let Err((written, source)) = self.disk.write_all_at(&state.segment.file, lines, state.end) {
             return Err(self.undo(state, written, source));
@@ -437,7 +439,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Takes back the `written` bytes of a batch that did not fit, so that no half record stays.
+    /// Rolls back the `written` bytes of a batch that did not fit, so that no partial record remains.
     fn undo(&self, state: &mut State, written: u64, source: io::Error) -> JournalError {
         if !disk::is_full(&source) {
             return self.poison(source);
@@ -450,19 +452,19 @@ impl Shared {
         if let Err(error) = restored {
             return self.poison(error);
         }
-        // Or a power cut might leave a page of this batch among those of the next.
+        // Otherwise power loss could leave a page of this batch among the pages of the next.
         let flushed = if written > 0 { self.sync_segment(&state.segment) } else { Ok(()) };
         flushed.err().unwrap_or(JournalError::Full)
     }
 
-    /// Closes the segment with a checkpoint, so that each segment can be judged alone, and begins the next.
+    /// Closes the segment with a checkpoint, so that each segment can be verified on its own, and starts the next.
     fn rotate(&self, state: &mut State) -> Result<(), JournalError> {
         let mut chain = state.chain;
         let mut lines = Vec::new();
         chain.checkpoint(&self.signer, &mut lines);
         self.put(state, &chain, &lines)?;
-        // Records that were appended lazily go with those that follow them; and whoever flushes the next segment, to sign a
-        // head say, need not know of this one, whatever the mode.
+        // Lazily appended records must be durable along with those that follow them. Flushing here in every mode also
+        // means that later flushes (to sign a head, for example) can ignore this segment.
         self.sync_segment(&state.segment)?;
         let path = self.dir.join(recover::segment_name(&self.signer.stream, state.chain.seq + 1));
         let (segment, filled) = match state.next.take() {
@@ -479,7 +481,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Flushes the segment that the batch was written to, by the thread's own file.
+    /// Flushes the segment that the batch was written to, using the thread's own file handle.
     fn flush(&self, batch: &Batch) -> Result<(), JournalError> {
         match &batch.flusher {
             Some(flusher) => self.disk.flush(&flusher.file).map_err(|error| self.poison(error)),
@@ -487,7 +489,7 @@ impl Shared {
         }
     }
 
-    /// Flushes a segment by its shared file, one caller at a time (see [`Flusher`]).
+    /// Flushes a segment using its shared file handle, one caller at a time (see [`Flusher`]).
     fn sync_segment(&self, segment: &Segment) -> Result<(), JournalError> {
         let one = segment.flushing.lock().unwrap_or_else(PoisonError::into_inner);
         self.check_poison()?;

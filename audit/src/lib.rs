@@ -1,9 +1,9 @@
-//! What happened, provably: the canonical record, the hash chain, the segment files, the verifier.
+//! Tamper-evident audit log: canonical records, the hash chain, segment files and the verifier.
 //!
-//! Reading order: [`record`] (an event as canonical JSON, in a [`Batch`]), `chain` (each record names the one before),
-//! [`checkpoint`] (a signed statement about the chain so far), [`journal`] (one stream on disk, durable before the
-//! answer), `line` and `reader` (reading records back, strictly), [`verify`] (is this what was written?),
-//! [`follow`] (records as they are written), [`search`] (which records are about this?).
+//! Reading order: [`record`] (events as canonical JSON, in a [`Batch`]), `chain` (links each record to the previous
+//! one), [`checkpoint`] (signed summaries of the chain), [`journal`] (one stream on disk, durable before the response
+//! is sent), `line` and `reader` (strict parsing), [`verify`] (integrity checks), [`follow`] (tailing a stream),
+//! [`search`] (filtering records).
 
 pub mod record;
 

@@ -1,7 +1,7 @@
-//! Reading a record back, strictly: what is not canonical (RFC 8785) is not what we wrote.
+//! Strict record parser. Input that is not canonical JSON (RFC 8785) was not written by the journal and is rejected.
 //!
-//! Two narrowings, both true of every record of the schema: numbers are integers within ±(2^53−1), and member names need
-//! no escape.
+//! Two further restrictions hold for every record of the schema: numbers are integers within ±(2^53−1), and member
+//! names need no escaping.
 
 /// Bytes that are not canonical JSON of the expected shape.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,17 +29,17 @@ pub(crate) struct Line<'a> {
     pub(crate) id: Option<&'a str>,
     pub(crate) index: Option<u64>,
     pub(crate) checkpoint: Option<&'a [u8]>,
-    /// Before `hash`, between `hash` and `prev`, after `prev`: what the hash covers.
+    /// The hashed bytes: before `hash`, between `hash` and `prev`, and after `prev`.
     pub(crate) covered: [&'a [u8]; 3],
 }
 
-/// About as many members as a record has.
+/// Typical number of members in a record.
 const MEMBERS: usize = 24;
 
-/// How deep values may nest; records of the schema need three.
+/// Maximum nesting depth. Records of the schema need three levels.
 const DEPTH_MAX: usize = 32;
 
-/// The largest integer that every JSON reader keeps exactly.
+/// The largest integer that every JSON parser represents exactly.
 const INTEGER_MAX: u64 = (1 << 53) - 1;
 
 impl<'a> Member<'a> {
@@ -49,7 +49,7 @@ impl<'a> Member<'a> {
         if inner.contains(&b'\\') { None } else { str::from_utf8(inner).ok() }
     }
 
-    /// The value as a number that is not negative.
+    /// The value as a non-negative integer.
     pub(crate) fn number(&self) -> Option<u64> {
         str::from_utf8(self.value).ok()?.parse().ok()
     }
@@ -85,7 +85,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Line<'_>, NonCanonical> {
         match member.name {
             b"stream" => stream = member.text(),
             b"seq" => seq = member.number(),
-            // Either is preceded by a comma: `event` always stands before them, and is checked below.
+            // Both are preceded by a comma, because `event` sorts before them and is required below.
             b"prev" => {
                 prev = member.bytes();
                 cut[2..].copy_from_slice(&[at.saturating_sub(1), at + member.whole.len()]);
@@ -118,7 +118,7 @@ pub(crate) fn members(object: &[u8]) -> Result<Vec<Member<'_>>, NonCanonical> {
     Ok(out)
 }
 
-/// Checks that `text` is one canonical object and shows its members with their offsets.
+/// Checks that `text` is one canonical object and calls `member` with each member and its offset.
 pub(crate) fn visit<'a>(text: &'a [u8], mut member: impl FnMut(Member<'a>, usize)) -> Result<(), NonCanonical> {
     str::from_utf8(text).map_err(|_| NonCanonical)?;
     let mut cursor = Cursor { text, at: 0 };
@@ -204,7 +204,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A string in its one canonical form; gives what stands between the quotes.
+    /// Parses a canonical string and returns the bytes between the quotes.
     fn string(&mut self) -> Result<&'a [u8], NonCanonical> {
         self.take(b'"')?;
         let start = self.at;

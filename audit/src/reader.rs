@@ -1,22 +1,22 @@
-//! Splitting a segment into lines, in bounded memory, however damaged it is.
+//! Splits a segment into lines in bounded memory, even if it is corrupt.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
 use std::path::Path;
 
-/// The longest line that is read as one, in bytes; the longest record is far shorter.
+/// Maximum line length in bytes. The longest record is far shorter.
 pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
 
 const BUFFER_BYTES: usize = 4 * LINE_BYTES_MAX;
 
-/// What stands next in a segment.
+/// The next item in a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Token<'a> {
     /// A line that ended with a newline (not part of it) and holds no zero byte.
     Line(&'a [u8]),
-    /// Bytes that a zero byte or the end of the file cuts off, or too many to be a line.
+    /// Bytes terminated by a zero byte or the end of the file, or too long to be a line.
     Unfinished(&'a [u8]),
-    /// Zero bytes with something behind them. Zeros at the end of the file are nothing.
+    /// Zero bytes followed by more data. Trailing zeros produce no token.
     Hole,
 }
 
@@ -37,7 +37,7 @@ impl Reader {
         Ok(Self::new(File::open(path)?))
     }
 
-    /// Reads the file anew from this offset on.
+    /// Seeks to `at` and discards the buffer.
     pub(crate) fn rewind(&mut self, at: u64) -> io::Result<()> {
         self.file.seek(SeekFrom::Start(at))?;
         (self.from, self.to, self.at, self.ended) = (0, 0, at, false);
@@ -50,7 +50,7 @@ impl<R: Read> Reader<R> {
         Self { file, buffer: vec![0; BUFFER_BYTES], from: 0, to: 0, at: 0, ended: false }
     }
 
-    /// The offset behind the last token, in bytes.
+    /// The byte offset just past the last token.
     pub(crate) const fn at(&self) -> u64 {
         self.at
     }
@@ -96,7 +96,7 @@ impl<R: Read> Reader<R> {
         self.at += bytes as u64;
     }
 
-    /// Reads more behind what is there; `false` at the end of the file.
+    /// Reads more data into the buffer. Returns `false` at the end of the file.
     fn more(&mut self) -> io::Result<bool> {
         self.buffer.copy_within(self.from..self.to, 0);
         self.to -= self.from;

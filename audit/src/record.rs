@@ -1,7 +1,7 @@
-//! An event as canonical JSON (RFC 8785), in pieces that wait for their place in the chain.
+//! Renders events as canonical JSON (RFC 8785), ready to be linked into the chain.
 //!
-//! `hash`, `prev`, `seq` and `stream` are known only under the journal's lock, so a record is rendered beforehand as the
-//! five pieces between them. Members are written directly in their sorted order; nothing is built in between.
+//! `hash`, `prev`, `seq` and `stream` are known only under the journal's lock, so a record is rendered beforehand as
+//! the five pieces around them. Members are written directly in sorted order, with no intermediate representation.
 
 mod details;
 
@@ -12,12 +12,12 @@ use keyward_model::{Fraction, Id, Timestamp};
 use crate::journal::Flusher;
 use crate::line;
 
-/// The longest text that a caller's identifier takes in a record, in bytes; longer ones are cut at a character.
+/// Maximum length in bytes of a caller-supplied string in a record. Longer ones are truncated at a character boundary.
 pub const TEXT_BYTES_MAX: usize = 256;
 
-/// Records on their way to a [`Journal`](crate::Journal): one per thread, reused without allocating.
+/// Records to be appended to a [`Journal`](crate::Journal). Use one per thread and reuse it to avoid allocation.
 ///
-/// Made by [`Journal::batch`](crate::Journal::batch). Records keep the order in which they were pushed.
+/// Created by [`Journal::batch`](crate::Journal::batch). Records stay in the order they were pushed.
 #[derive(Debug)]
 pub struct Batch {
     pub(crate) node: String,
@@ -26,7 +26,7 @@ pub struct Batch {
     pub(crate) flusher: Option<Flusher>,
 }
 
-/// Rendered records, cut where the chain's members go.
+/// Rendered records, split where the chain's members are inserted.
 #[derive(Debug, Default)]
 pub(crate) struct Pieces {
     pub(crate) bytes: Vec<u8>,
@@ -39,14 +39,14 @@ pub(crate) struct Cuts {
     pub(crate) start: usize,
     pub(crate) ends: [usize; 5],
     pub(crate) ts: Timestamp,
-    /// The Raft index that the record names, or 0.
+    /// The record's Raft index, or 0.
     pub(crate) index: u64,
 }
 
 /// The members that the chain adds, in order; piece `n` ends before name `n`.
 const CHAIN_MEMBERS: [&[u8]; 4] = [b"hash", b"prev", b"seq", b"stream"];
 
-/// Why bytes are not an intent.
+/// The bytes are not a valid audit intent.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an audit intent in the log is not a canonical record of this schema: the log was written by another version")]
 pub struct IntentError;
@@ -56,50 +56,50 @@ impl Batch {
         Self { node: node.to_uuid(), pieces: Pieces::default(), lines: Vec::new(), flusher: None }
     }
 
-    /// Renders `event` behind those already here.
+    /// Renders `event` and adds it to the batch.
     pub fn push(&mut self, event: &Event<'_>) {
         self.pieces.push(event, Some(&self.node), None);
     }
 
-    /// Takes in an intent that a replicated command carried, made by [`intent`], now that it has a `place` in the log.
+    /// Adds an [`intent`] carried by a replicated command, now that its `position` in the log is known.
     ///
     /// # Errors
-    /// [`IntentError`] if `bytes` are not canonical or lack a member that every record has; the batch is as before.
+    /// [`IntentError`] if `bytes` are not canonical or lack a required member. The batch is unchanged.
     pub fn push_intent(&mut self, bytes: &[u8], place: LogPlace) -> Result<(), IntentError> {
         self.pieces.push_intent(bytes, &self.node, place)
     }
 
-    /// How many records are waiting.
+    /// Returns the number of records.
     pub fn len(&self) -> usize {
         self.pieces.records.len()
     }
 
-    /// How much memory the records take that are waiting, in bytes; about as much as they will in the file.
+    /// Returns the size of the rendered records in bytes, roughly their size on disk.
     pub fn size(&self) -> usize {
         self.pieces.bytes.len()
     }
 
-    /// Whether none is waiting.
+    /// Whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.pieces.records.is_empty()
     }
 
-    /// Forgets the records that are waiting; the memory stays.
+    /// Removes all records, keeping the allocated memory.
     pub fn clear(&mut self) {
         self.pieces.clear();
         self.lines.clear();
     }
 }
 
-/// The record of an intent as it travels in a replicated command: canonical JSON without the members that depend on
-/// where it ends up (`node`, `term`, `index` and those of the chain).
+/// Renders an intent: the form of a record carried in a replicated command. It is canonical JSON without the members
+/// that depend on where it is recorded (`node`, `term`, `index` and the chain's members).
 pub fn intent(event: &Event<'_>) -> Vec<u8> {
     let mut pieces = Pieces::default();
     pieces.push(event, None, None);
     pieces.bytes
 }
 
-/// The intents of one command, which stand one a line: canonical JSON has no line end.
+/// Splits a command's intents, which are newline-separated. Canonical JSON never contains a newline.
 pub fn intents(mut carried: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     std::iter::from_fn(move || {
         let end = memchr::memchr(b'\n', carried).unwrap_or(carried.len());
@@ -109,15 +109,15 @@ pub fn intents(mut carried: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
     })
 }
 
-/// The `id` of the record that an intent becomes; `None` if it is no canonical object, or has none.
+/// Returns an intent's record `id`, or `None` if it is not a canonical object or has no `id`.
 pub fn id_of(intent: &[u8]) -> Option<&str> {
     let members = line::members(intent).ok()?;
     members.iter().find(|member| member.name == b"id").and_then(line::Member::text)
 }
 
-/// The kind of event that an intent tells of, as its record has it. Costs one search: who hears of every command asks this.
+/// Returns an intent's event name. Uses a single substring search, because observers call it for every command.
 pub fn event_of(intent: &[u8]) -> Option<&[u8]> {
-    // In a text the quotes have a backslash before them, so only the member itself is found.
+    // Quotes inside strings are escaped, so this matches only the member itself.
     const MEMBER: &[u8] = b"\"event\":\"";
     let value = intent.get(memchr::memmem::find(intent, MEMBER)? + MEMBER.len()..)?;
     value.get(..memchr::memchr(b'"', value)?)
@@ -129,7 +129,7 @@ impl Pieces {
         self.records.clear();
     }
 
-    /// Renders one event. `node`: where it is recorded, or `None` for an intent. `checkpoint`: a canonical object.
+    /// Renders one event. `node` is the recording node, or `None` for an intent. `checkpoint` is a canonical object.
     pub(crate) fn push(&mut self, event: &Event<'_>, node: Option<&str>, checkpoint: Option<&[u8]>) {
         let out = &mut self.bytes;
         let start = out.len();
@@ -252,7 +252,7 @@ impl Pieces {
         self.records.push(Cuts { start, ends: [hash, prev, seq, stream, out.len()], ts: event.ts, index });
     }
 
-    /// Cuts an intent open and puts `node`, `term` and `index` into their places.
+    /// Splits an intent into pieces and inserts `node`, `term` and `index` in sorted order.
     fn push_intent(&mut self, bytes: &[u8], node: &str, place: LogPlace) -> Result<(), IntentError> {
         let members = line::members(bytes).map_err(|line::NonCanonical| IntentError)?;
         let start = self.bytes.len();
@@ -313,12 +313,12 @@ fn close_pieces(name: &[u8], piece: &mut usize, ends: &mut [usize; 5], at: usize
     }
 }
 
-/// `lead`, then `value` as a JSON string in the one form that RFC 8785 allows.
+/// Writes `prefix`, then `value` as a canonical JSON string (RFC 8785).
 fn text(out: &mut Vec<u8>, lead: &str, value: &str) {
     out.extend_from_slice(lead.as_bytes());
     out.push(b'"');
     let value = &value[..value.floor_char_boundary(TEXT_BYTES_MAX)];
-    // WHY: no way out before the end, so that many bytes are looked at in one step.
+    // No early exit, so that the loop can be vectorised.
     if value.bytes().fold(true, |plain, b| plain & (b >= 0x20) & (b != b'"') & (b != b'\\')) {
         out.extend_from_slice(value.as_bytes());
     } else {
@@ -339,14 +339,14 @@ fn text(out: &mut Vec<u8>, lead: &str, value: &str) {
     out.push(b'"');
 }
 
-/// `lead` (with the opening quote), then a value that is known to need no escape, then the closing quote.
+/// Writes `prefix` (including the opening quote), a value known to need no escaping, and the closing quote.
 fn plain(out: &mut Vec<u8>, lead: &str, value: &str) {
     out.extend_from_slice(lead.as_bytes());
     out.extend_from_slice(value.as_bytes());
     out.push(b'"');
 }
 
-/// `lead`, then `value` in decimal.
+/// Writes `prefix`, then `value` in decimal.
 pub(crate) fn number(out: &mut Vec<u8>, lead: &str, mut value: u64) {
     out.extend_from_slice(lead.as_bytes());
     let mut digits = [0; 20];
@@ -362,7 +362,7 @@ pub(crate) fn number(out: &mut Vec<u8>, lead: &str, mut value: u64) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// `lead`, then `bytes` in lower-case hexadecimal.
+/// Writes `prefix`, then `bytes` in lower-case hexadecimal.
 pub(crate) fn hex(out: &mut Vec<u8>, lead: &str, bytes: &[u8]) {
     out.extend_from_slice(lead.as_bytes());
     for b in bytes {

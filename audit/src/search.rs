@@ -1,7 +1,6 @@
-//! Which records are about this? Goes through the files of any number of nodes, in the order of time, in bounded memory.
+//! Searches the audit files of any number of nodes, in time order and in bounded memory.
 //!
-//! It asks no more than that a line is a canonical record. Whether the files are what was written is [`verify`](crate::verify)'s
-//! question.
+//! Lines only need to be canonical records. Integrity is checked by [`verify`](crate::verify).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,48 +14,48 @@ use crate::line::{Member, visit};
 use crate::reader::{Reader, Token};
 use crate::verify::trail::{Trail, trails};
 
-/// How much later a record may stand than one of a later time, in seconds: a clock may have been set back.
+/// Tolerance for out-of-order timestamps, in seconds, since a clock may have been set back.
 const DISORDER_S: i64 = 600;
-/// Told how far the search is each time it has read this many bytes.
+/// Progress is reported every time this many bytes have been read.
 const PROGRESS_BYTES: u64 = 16 << 20;
 
-/// The action of those who ask what references stand for. A search makes such records itself.
+/// The action recorded when references are resolved. A search produces such records itself.
 pub const LOOK_UP: &str = "audit_resolve";
 
-/// What a record must be. What is empty or `None` excludes nothing.
+/// Search criteria. Empty and `None` fields match everything.
 #[derive(Clone, Default, Debug)]
 pub struct Filter {
-    /// It names one of these resources (`rr1.…`). One secret may have several references.
+    /// Resource references (`rr1.…`). One secret may have several.
     pub resources: Vec<String>,
-    /// One of these tokens called: hashes of accessors, as records have them.
+    /// Calling tokens, as the accessor hashes used in records.
     pub tokens: Vec<String>,
-    /// Not before.
+    /// Start time, inclusive.
     pub since: Option<Timestamp>,
-    /// Before.
+    /// End time, exclusive.
     pub until: Option<Timestamp>,
-    /// `read`, `write` … What [`LOOK_UP`] did is found only by its name, unless it was refused.
+    /// Actions, such as `read` or `write`. [`RESOLVE_ACTION`] records match only if listed here or denied.
     pub actions: Vec<String>,
-    /// `SECRET_PERMIT` … Checkpoints are found only by their name.
+    /// Event names, such as `SECRET_PERMIT`. Checkpoints match only if listed here.
     pub events: Vec<String>,
-    /// It was refused for want of a token or a permission.
+    /// Match only requests denied for lack of a token or permission.
     pub denied: bool,
 }
 
-/// What there is to say during a search.
+/// A notification during a search.
 #[derive(PartialEq, Eq, Debug)]
 pub enum Note<'a> {
-    /// At this byte of this file stands something that is no record. The search goes on behind it.
+    /// Invalid data in this file at this byte offset. The search continues after it.
     Damaged(&'a Path, u64),
-    /// So many bytes of so many are read or need not be.
+    /// Progress: bytes read or skipped, and total bytes.
     Read(u64, u64),
 }
 
-/// A search that is under way.
+/// A search in progress.
 #[derive(Debug)]
 pub struct Search {
     filter: Filter,
     streams: Vec<Cursor>,
-    /// The last record that was given of each stream: copies of a file hold it again.
+    /// The last record returned for each stream, used to skip duplicates from copied files.
     given: BTreeMap<String, (u64, Vec<u8>)>,
     progress: Progress,
 }
@@ -68,15 +67,15 @@ struct Progress {
     told: u64,
 }
 
-/// Where the search is in one stream of one folder.
+/// Position in one stream of one directory.
 struct Cursor {
     stream: String,
-    /// With their sizes; the next one last.
+    /// Remaining segments and their sizes, in reverse order.
     segments: Vec<(PathBuf, u64)>,
     open: Option<(PathBuf, Reader)>,
-    /// What the newest segment ends with, if nothing follows it: a record that is being written.
+    /// Offset of an incomplete line at the end of the newest segment, which may be a write in progress.
     unfinished: Option<u64>,
-    /// The last such place that was looked at a second time.
+    /// The last such offset that was re-read.
     read_again: Option<u64>,
     found: Option<Found>,
 }
@@ -89,10 +88,10 @@ struct Found {
 }
 
 impl Search {
-    /// Searches segment files, and all segments of folders.
+    /// Starts a search of the given segment files and of all segments in the given directories.
     ///
     /// # Errors
-    /// A file or folder cannot be read.
+    /// A file or directory cannot be read.
     pub fn begin(paths: &[PathBuf], filter: Filter) -> io::Result<Self> {
         let mut streams = Vec::new();
         let mut progress = Progress::default();
@@ -108,12 +107,12 @@ impl Search {
         Ok(Self { filter, streams, given: BTreeMap::new(), progress })
     }
 
-    /// Whether there is any file to search.
+    /// Whether there are no files to search.
     pub fn is_empty(&self) -> bool {
         self.streams.is_empty()
     }
 
-    /// The next record that fits, without its newline; `None` at the end.
+    /// Returns the next matching record without its newline, or `None` at the end.
     ///
     /// # Errors
     /// A file cannot be read.
@@ -140,7 +139,7 @@ impl Search {
 }
 
 impl Cursor {
-    /// Goes on to the next record that fits.
+    /// Advances to the next matching record.
     fn advance(&mut self, filter: &Filter, progress: &mut Progress, note: &mut dyn FnMut(Note<'_>)) -> io::Result<()> {
         loop {
             if self.open.is_none() && !self.open_next(filter, progress)? {
@@ -182,7 +181,7 @@ impl Cursor {
         }
     }
 
-    /// Opens the next segment that may have what is wanted.
+    /// Opens the next segment that may contain a match.
     fn open_next(&mut self, filter: &Filter, progress: &mut Progress) -> io::Result<bool> {
         while let Some((path, bytes)) = self.segments.pop() {
             let begins = |path: &Path| first_time(path).map_err(|error| named(path, &error));
@@ -224,11 +223,11 @@ impl Progress {
     }
 }
 
-/// A line that is not one of ours.
+/// A line that is not a valid record.
 struct NoRecord;
 
 impl Filter {
-    /// The record, if it fits.
+    /// Returns the record if it matches.
     fn look_at(&self, line: &[u8]) -> Result<Option<Found>, NoRecord> {
         let (mut action, mut event, mut outcome, mut resource, mut ts, mut seq) = (None, None, None, None, None, None);
         let (mut auth, mut subject): (&[u8], &[u8]) = (b"", b"");
@@ -267,7 +266,7 @@ impl Filter {
     }
 }
 
-/// When the first record of a segment was made.
+/// Returns the time of a segment's first record.
 fn first_time(path: &Path) -> io::Result<Option<Timestamp>> {
     let mut reader = Reader::open(path)?;
     let Some((_, Token::Line(line))) = reader.token()? else { return Ok(None) };

@@ -1,8 +1,8 @@
-//! Is this what was written? Reads segments as a stranger would: no server, no key of the node but public ones.
+//! Offline verification of audit segments. Needs no server and only public keys.
 //!
-//! What it can know: that the records it sees form one chain from a stream's first record, that each is canonical, and
-//! that every checkpoint fits the events before it and is signed. What it cannot know from the files alone is how far the
-//! stream should reach: give the [`Head`]s that others remember, and a cut tail is found too.
+//! It checks that the records form one chain from the stream's first record, that each is canonical, and that every
+//! checkpoint is signed and matches the events before it. The files alone do not show where the stream should end: pass
+//! externally stored [`Head`]s to detect a truncated tail as well.
 
 mod fork;
 
@@ -19,22 +19,22 @@ use crate::checkpoint::SignedHead;
 use crate::reader::Reader;
 use stream::StreamCheck;
 
-/// How many findings a stream's report holds at most; what is behind them is counted.
+/// Maximum findings in a stream's report. Further findings are only counted.
 pub const FINDINGS_MAX: usize = 1000;
 
-/// What the caller knows about the streams.
+/// The caller's expectations about the streams.
 #[derive(Debug, Default)]
 pub struct Expected {
-    /// Look at this stream only.
+    /// Verify only this stream.
     pub stream: Option<String>,
-    /// The nodes' public audit keys. Without any, signatures are held against the key that each checkpoint names: this
-    /// finds edits, but not a forger who signs anew.
+    /// The nodes' public audit keys. If empty, signatures are checked against the key embedded in each checkpoint,
+    /// which detects edits but not an attacker who re-signs.
     pub keys: Vec<[u8; 32]>,
-    /// Records that must be there.
+    /// Records that must be present.
     pub heads: Vec<Head>,
 }
 
-/// A record that someone remembers: its place and its hash.
+/// An externally stored record position and hash.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
     /// The stream.
@@ -43,7 +43,7 @@ pub struct Head {
     pub seq: u64,
     /// The record's hash.
     pub hash: [u8; 32],
-    /// The public key of the stream, where whoever remembers the record knows it.
+    /// The stream's public key, if known.
     pub key: Option<[u8; 32]>,
 }
 
@@ -53,90 +53,90 @@ impl From<SignedHead> for Head {
     }
 }
 
-/// What was found.
+/// Verification result.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Report {
     /// Each stream, by name.
     pub streams: Vec<StreamReport>,
-    /// Whether every stream is whole.
+    /// Whether every stream is intact.
     pub ok: bool,
 }
 
-/// What was found in one stream.
+/// Verification result for one stream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct StreamReport {
-    /// Its name: the node, and its incarnation.
+    /// Stream name: node and incarnation.
     pub stream: String,
-    /// The folder that its newest files are in. Folders whose files follow each other have one report, as one stream; copies
-    /// have one each.
+    /// Directory of the newest files. Directories that continue each other share one report; copies get one each.
     pub folder: PathBuf,
     /// `seq` of the first record; 0 if there is none.
     pub first: u64,
     /// `seq` of the last record.
     pub last: u64,
-    /// How many records.
+    /// Number of records.
     pub events: u64,
-    /// How many of them are checkpoints.
+    /// Number of those records that are checkpoints.
     pub checkpoints: u64,
-    /// Whether the stream is whole.
+    /// Whether the stream is intact.
     pub ok: bool,
-    /// What is wrong, in the order of the files; at most [`FINDINGS_MAX`].
+    /// Findings in file order; at most [`FINDINGS_MAX`].
     pub errors: Vec<Finding>,
-    /// How many more findings there were.
+    /// Number of findings omitted.
     #[serde(skip_serializing_if = "is_zero")]
     pub errors_omitted: u64,
-    /// The newest segment ends in the middle of a record, as a crash leaves it: not tampering. The node cuts it off when
-    /// it starts.
+    /// The newest segment ends mid-record. This is the result of a crash, not tampering; the node truncates it at
+    /// startup.
     #[serde(skip_serializing_if = "is_false")]
     pub torn_tail: bool,
 }
 
-/// One thing that is wrong.
+/// A problem found in a stream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Finding {
-    /// At which record; where it cannot be read, the one expected there.
+    /// The record's `seq`, or the expected `seq` if the record is unreadable.
     pub seq: u64,
-    /// What.
+    /// The kind of problem.
     pub kind: FindingKind,
-    /// In which file; absent where there is none.
+    /// The affected file, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
 }
 
-/// What can be wrong with a stream.
+/// The kind of a [`Finding`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
     /// Records are missing before this one, or up to an expected head.
     Gap,
-    /// The record is not the one that its hash was made of.
+    /// The record does not match its hash.
     HashMismatch,
-    /// The record does not follow the one before it.
+    /// The record does not link to the previous one.
     PrevMismatch,
-    /// The signature is not that of the key which the checkpoint names.
+    /// The signature does not match the checkpoint's embedded key.
     BadSignature,
-    /// The checkpoint names a key that is not among the expected ones.
+    /// The checkpoint's key is not one of the expected keys.
     UnknownKey,
-    /// More events in a row than a checkpoint covers, or a checkpoint that follows another than the last one.
+    /// Too many events without a checkpoint, or a checkpoint that does not link to the previous checkpoint.
     MissingCheckpoint,
-    /// The checkpoint does not fit the events that it covers.
+    /// The checkpoint does not match the events it covers.
     MerkleMismatch,
-    /// Two different records claim this place.
+    /// Two different records have this `seq`.
     Fork,
-    /// The record stands here a second time.
+    /// The record is repeated.
     DuplicateSeq,
-    /// These bytes are not a record as it is written.
+    /// The bytes are not a canonical record.
     NonCanonical,
 }
 
-/// Verifies segment files, and all segments (`*.jsonl`) of folders: those of one node, or of all nodes of a cluster.
+/// Verifies the given segment files and all segments (`*.jsonl`) in the given directories, from one node or a whole
+/// cluster.
 ///
-/// In a folder a stream must begin with its first record, unless another folder has what came before. A single file may
-/// begin anywhere: what came before it is taken as given. Files of one stream in several folders must not contradict each
-/// other, and one of them must reach the heads that are expected. Runs in bounded memory.
+/// In a directory, a stream must start with its first record unless another directory holds the earlier ones. A single
+/// file may start anywhere; earlier records are assumed valid. Copies of a stream in several directories must agree,
+/// and one of them must reach the expected heads. Runs in bounded memory.
 ///
 /// # Errors
-/// If a file cannot be read.
+/// A file cannot be read.
 pub fn verify(paths: &[PathBuf], expected: &Expected) -> io::Result<Report> {
     let wanted = |stream: &str| expected.stream.as_deref().is_none_or(|wanted| wanted == stream);
     let mut trails = trail::trails(paths)?;
@@ -159,7 +159,7 @@ pub fn verify(paths: &[PathBuf], expected: &Expected) -> io::Result<Report> {
             }
             checks.push(check);
         }
-        // Where the stream should reach, one copy of it must; others may be older.
+        // Only the longest copy must reach the expected heads; the others may be older.
         let furthest = checks.iter().map(StreamCheck::last).max().unwrap_or(0);
         let mut sought = true;
         for check in checks {
@@ -168,7 +168,7 @@ pub fn verify(paths: &[PathBuf], expected: &Expected) -> io::Result<Report> {
             streams.push(check.finish(is_furthest));
         }
     }
-    // A stream that must be there and is not, lacks all its records.
+    // An expected stream with no files is reported as a gap.
     for stream in expected.heads.iter().map(|head| &head.stream).chain(&expected.stream) {
         if wanted(stream) && !streams.iter().any(|report| report.stream == *stream) {
             streams.push(StreamCheck::new(stream, Path::new(""), true, expected).missing());

@@ -1,4 +1,4 @@
-//! What one core does in the hot paths: rows, versions, token look-up, names.
+//! Single-core cost of the hot paths: rows, versions, token lookup, names.
 //!
 //! `cargo bench -p keyward-crypto`
 

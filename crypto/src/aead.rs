@@ -1,10 +1,10 @@
-//! AES-256-GCM with keys that seal once.
+//! AES-256-GCM with single-use keys.
 //!
-//! GCM fails badly when one key meets one nonce twice, and counters or random 96-bit nonces make that depend on state
-//! that a restored backup or a cloned machine turns back. Here no long-lived key ever seals: for every sealing a fresh
-//! key is derived from the long-lived one and a stored 32-byte salt (HKDF-Expand, RFC 5869), or drawn afresh (data keys).
-//! A pair of key and nonce can only repeat if 256 random bits repeat, so the nonce is a constant.
-//! The types say the same: a [`OnceKey`] is consumed by sealing.
+//! GCM fails catastrophically if a key and nonce are reused. With counters or random 96-bit nonces, avoiding that
+//! depends on state that a restored backup or cloned machine can roll back. So no long-lived key encrypts directly:
+//! each encryption uses a fresh key, either derived from the long-lived key and a stored 32-byte salt (HKDF-Expand, RFC
+//! 5869) or newly generated (data keys). A key repeats only if 256 random bits do, so the nonce is constant. The type
+//! system enforces this: sealing consumes the [`OnceKey`].
 
 use aes_gcm::aead::AeadInOut;
 use aes_gcm::{Aes256Gcm, KeyInit, Nonce, Tag};
@@ -12,28 +12,30 @@ use keyward_model::Secret;
 
 use crate::CryptoError;
 
-/// The one set of algorithms: AES-256-GCM, HKDF-SHA-256, HMAC-SHA-256. First byte of every blob, and in every AAD.
+/// The only cipher suite: AES-256-GCM, HKDF-SHA-256, HMAC-SHA-256. It is the first byte of every blob and part of every
+/// AAD.
 pub(crate) const SUITE: u8 = 1;
 
-/// Bytes of a GCM tag.
+/// GCM tag length in bytes.
 pub(crate) const TAG: usize = 16;
 
-/// Bytes of a salt from which a key is derived.
+/// Key derivation salt length in bytes.
 pub(crate) const SALT: usize = 32;
 
-/// The nonce of every sealing: constant, because each key seals once.
+/// The nonce is constant because each key encrypts only once.
 const NONCE: [u8; 12] = [0; 12];
 
-/// A key for exactly one sealing (and any number of openings of it).
+/// A key that encrypts exactly one message and may decrypt it any number of times.
 pub(crate) struct OnceKey(Secret<[u8; 32]>);
 
 impl OnceKey {
-    /// Takes a fresh key. The caller warrants that it has sealed nothing yet.
+    /// Wraps a fresh key. The caller must ensure that it has never been used to encrypt.
     pub(crate) fn new(key: Secret<[u8; 32]>) -> Self {
         Self(key)
     }
 
-    /// Appends the sealed `plaintext` and its tag to `out`. A text beyond GCM's 64 GiB empties `out`: it then never opens.
+    /// Appends the ciphertext and tag to `out`. If `plaintext` exceeds GCM's 64 GiB limit, `out` is emptied and will
+    /// fail to decrypt.
     pub(crate) fn seal(self, aad: &[u8], plaintext: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(plaintext);
@@ -44,10 +46,10 @@ impl OnceKey {
         }
     }
 
-    /// Opens `sealed` (ciphertext, then tag).
+    /// Decrypts `sealed` (ciphertext, then tag).
     ///
     /// # Errors
-    /// [`CryptoError::Integrity`] if it is not what was sealed with this key and `aad`.
+    /// [`CryptoError::Integrity`] if authentication with this key and `aad` fails.
     pub(crate) fn open(&self, aad: &[u8], sealed: &[u8]) -> Result<Secret<Vec<u8>>, CryptoError> {
         let Some((text, tag)) = sealed.split_last_chunk::<TAG>() else {
             return Err(CryptoError::Malformed);
@@ -57,10 +59,10 @@ impl OnceKey {
         Ok(out)
     }
 
-    /// Opens a sealed key into an array, without the heap.
+    /// Decrypts a wrapped key into an array, without allocating.
     ///
     /// # Errors
-    /// As [`OnceKey::open`]; [`CryptoError::Malformed`] if the length differs.
+    /// See [`OnceKey::open`]; [`CryptoError::Malformed`] if the length is wrong.
     pub(crate) fn open_key(&self, aad: &[u8], sealed: &[u8]) -> Result<Secret<[u8; 32]>, CryptoError> {
         let Some((text, tag)) = sealed.split_last_chunk::<TAG>() else {
             return Err(CryptoError::Malformed);
@@ -78,7 +80,7 @@ impl OnceKey {
     }
 }
 
-/// Checks the first two bytes of a blob, suite and kind, and gives the rest.
+/// Checks the first two bytes of a blob, suite and kind, and returns the rest.
 ///
 /// # Errors
 /// [`CryptoError::UnknownSuite`] for a suite outside the allow-list, [`CryptoError::Malformed`] for another kind.
@@ -95,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn published_answer() {
+    fn matches_published_test_vector() {
         // GCM specification (McGrew, Viega), test case 14: zero key, zero nonce, one zero block.
         let mut out = Vec::new();
         OnceKey::new(Secret::new([0; 32])).seal(&[], &[0; 16], &mut out);
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_is_checked() {
+    fn checks_header() {
         assert_eq!(strip_header(&[1, 7, 5], 7), Ok(&[5][..]));
         assert_eq!(strip_header(&[1, 7, 5], 8), Err(CryptoError::Malformed));
         assert_eq!(strip_header(&[2, 7, 5], 7), Err(CryptoError::UnknownSuite(2)));

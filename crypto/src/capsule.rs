@@ -1,8 +1,10 @@
-//! A capsule: a small thing sealed by one key from outside the keyring, telling a wrong key from damage.
+//! Capsules: small values encrypted under a key outside the keyring, in a format that distinguishes a wrong key from
+//! corruption.
 //!
-//! Layout: suite, kind, extra (fixed length by kind), salt (32), key check (16), ciphertext, tag (16), digest (16).
-//! The digest is plain SHA-256 over all before it: whatever fails it is damaged, and what passes it but fails the key
-//! check has met another key. Neither helps an attacker, who could try the tag anyway.
+//! Layout: suite, kind, extra (fixed length per kind), salt (32), key check (16), ciphertext, tag (16), digest (16).
+//!
+//! The digest is plain SHA-256 over everything before it. A digest mismatch means corruption; a valid digest with a
+//! failed key check means a wrong key. Neither helps an attacker, who could test the tag anyway.
 
 use keyward_model::{Entropy, Id, SecretBytes};
 use sha2::{Digest, Sha256};
@@ -13,7 +15,7 @@ use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
 use crate::kdf::Prf;
 use crate::place::{Kind, Place};
 
-/// What a capsule holds and who seals it. The number is part of the format.
+/// The capsule's contents and wrapping key. The discriminant is part of the stored format.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Capsule {
@@ -23,9 +25,9 @@ pub(crate) enum Capsule {
     KeyFile = 0x11,
     /// The root key, under a key from a passphrase.
     Passphrase = 0x12,
-    /// The root key, under a key that was shared out.
+    /// The root key, under a key split into Shamir shares.
     Shamir = 0x13,
-    /// A small secret of the installation (a key that signs, say), under the root key.
+    /// A small installation secret, such as a signing key, under the root key.
     Held = 0x14,
 }
 
@@ -33,7 +35,7 @@ const CHECK: usize = 16;
 const DIGEST: usize = 16;
 
 impl Capsule {
-    /// Seals `plaintext`, bound to `context` (which is not stored) and `extra` (which is, in clear).
+    /// Encrypts `plaintext`, bound to `context` (not stored) and `extra` (stored unencrypted).
     pub(crate) fn seal(
         self,
         key: &[u8; 32],
@@ -56,7 +58,7 @@ impl Capsule {
         out
     }
 
-    /// Checks that `blob` is an undamaged capsule of this kind, and gives its extra bytes.
+    /// Checks that `blob` is an undamaged capsule of this kind, and returns its extra bytes.
     ///
     /// # Errors
     /// [`CryptoError::UnknownSuite`], [`CryptoError::Malformed`] or, for damage, [`CryptoError::Integrity`].
@@ -73,11 +75,11 @@ impl Capsule {
         Ok(extra)
     }
 
-    /// Opens what [`Capsule::seal`] sealed with `N` extra bytes.
+    /// Decrypts the output of [`Capsule::seal`] with `N` extra bytes.
     ///
     /// # Errors
-    /// As [`Capsule::extra`]; [`CryptoError::WrongKey`] if another key sealed it, [`CryptoError::Integrity`] if the
-    /// context is another.
+    /// See [`Capsule::extra`]; [`CryptoError::WrongKey`] if it was sealed with another key, [`CryptoError::Integrity`]
+    /// if the context differs.
     pub(crate) fn open<const N: usize>(
         self,
         key: &[u8; 32],

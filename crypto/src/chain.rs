@@ -1,4 +1,5 @@
-//! The hash chain of an audit stream: each hash covers the one before, so no event can be cut out or changed alone.
+//! The hash chain of an audit stream. Each hash covers the previous one, so removing or changing a single event is
+//! detectable.
 
 use sha2::{Digest, Sha256};
 
@@ -12,8 +13,8 @@ pub fn genesis(stream: &str) -> [u8; 32] {
 
 /// The hash of the next event: `SHA-256("keyward:audit:event:v1" 00 prev event)`.
 ///
-/// `event` is the canonical JSON (RFC 8785) of the event without its `hash` and `prev`, in as many slices as are at
-/// hand; how it is cut makes no difference.
+/// `event` is the event's canonical JSON (RFC 8785) without `hash` and `prev`. It may be split into any number of
+/// slices.
 pub fn next(prev: &[u8; 32], event: &[&[u8]]) -> [u8; 32] {
     let mut hash = Sha256::new();
     hash.update(b"keyward:audit:event:v1\0");

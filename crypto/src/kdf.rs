@@ -1,4 +1,4 @@
-//! Derivation: HMAC-SHA-256 under a key that is scheduled once and cloned per use.
+//! Key derivation with HMAC-SHA-256. The keyed state is computed once and cloned for each use.
 
 use hmac::{Hmac, KeyInit, Mac};
 use keyward_model::{Entropy, Secret};
@@ -11,12 +11,12 @@ use crate::memory::Locked;
 pub(crate) struct Prf(Locked<Hmac<Sha256>>);
 
 impl Prf {
-    /// The function under `key`. A 32-byte key padded with zeros to the block length is what RFC 2104 prescribes.
+    /// Creates the PRF for `key`, zero-padded to the block length as RFC 2104 prescribes.
     pub(crate) fn new(key: &[u8; 32]) -> Self {
         Self(Locked::new(keyed(key)))
     }
 
-    /// HMAC over the parts, one after the other. Callers make sure that the parts cannot be cut differently.
+    /// HMAC over the concatenated parts. Callers must ensure that the concatenation is unambiguous.
     pub(crate) fn tag(&self, parts: &[&[u8]]) -> [u8; 32] {
         tag(self.0.clone(), parts)
     }
@@ -29,15 +29,15 @@ impl Prf {
         Secret::new(self.tag(&[label.as_bytes(), salt, &[1]]))
     }
 
-    /// The function under a key derived for `label` alone.
+    /// Returns a PRF whose key is derived from this one and `label`.
     pub(crate) fn child(&self, label: &str) -> Self {
         Self::new(self.derive(label, &[0; 32]).expose())
     }
 
-    /// 32 fresh bytes for one use, hedged: HMAC over random bytes and everything that the use is about.
+    /// Returns 32 hedged random bytes: an HMAC over fresh randomness and all inputs of the operation.
     ///
-    /// WHY: a cloned virtual machine or a broken generator may give the same random bytes twice. Then the result repeats
-    /// only for the very same input, whose sealing is merely equal, instead of one key sealing two texts.
+    /// A cloned virtual machine or a broken generator may repeat its random bytes. The result then repeats only for
+    /// identical input, which yields an identical ciphertext instead of two messages under one key.
     pub(crate) fn hedge(&self, entropy: &dyn Entropy, label: &str, parts: [&[u8]; 2]) -> [u8; 32] {
         let mut fresh = Secret::new([0; 32]);
         entropy.fill(fresh.expose_mut());
@@ -46,7 +46,7 @@ impl Prf {
     }
 }
 
-/// As [`Prf::derive`], for a key that is used once: on the stack, so that the hot path takes no lock.
+/// Like [`Prf::derive`], for a single-use key. Stays on the stack, so the hot path takes no lock.
 pub(crate) fn derive_once(key: &[u8; 32], label: &str, salt: &[u8; 32]) -> Secret<[u8; 32]> {
     Secret::new(tag(keyed(key), &[label.as_bytes(), salt, &[1]]))
 }
@@ -66,7 +66,8 @@ fn tag(mut mac: Hmac<Sha256>, parts: &[&[u8]]) -> [u8; 32] {
     mac.finalize().into_bytes().into()
 }
 
-/// HKDF-SHA-256 (RFC 5869), extract and expand, to 32 bytes; for keys whose standard wants the whole of it.
+/// Full HKDF-SHA-256 (RFC 5869, extract and expand) with 32 bytes of output, for keys whose specification requires both
+/// steps.
 pub(crate) fn hkdf(salt: &[u8; 32], ikm: &[u8; 32], info: &[u8]) -> Secret<[u8; 32]> {
     let extracted = Secret::new(Prf::new(salt).tag(&[ikm]));
     Secret::new(Prf::new(extracted.expose()).tag(&[info, &[1]]))

@@ -1,8 +1,9 @@
-//! The keyring: every key of the data plane, unlocked by the root key.
+//! The keyring: all data-plane keys, unlocked by the root key.
 //!
-//! It holds the key-encryption keys by epoch, the tenant's base key (names), the look-up key of tokens, the state key and
-//! the reference keys. Raw keys and keyed states lie in locked memory; nothing prints them.
-//! Reading order: this file (epochs, look-ups, signature), `rows`, `versions`, `tokens`, `stored` (the keyring as bytes).
+//! It holds the key-encryption keys by epoch, the tenant's base key (for names), the token lookup key, the state key
+//! and the reference keys. Raw keys and keyed HMAC states live in locked memory and are never printed.
+//!
+//! Reading order: this file (epochs, lookup keys, signatures), `rows`, `versions`, `tokens`, `stored` (serialisation).
 
 mod rows;
 
@@ -29,12 +30,12 @@ pub use versions::wrap_epoch;
 pub struct Keyring {
     domain: Id,
     active: Epoch<EpochKey>,
-    /// By number, ascending, all below the active one; without a key where it was destroyed.
+    /// Earlier epochs in ascending order. The key is `None` if it was destroyed.
     older: Vec<Epoch<Option<EpochKey>>>,
     base: LockedKey,
     token: LockedKey,
     state: LockedKey,
-    /// The input key of references that is in use, and those before it, by number from 1.
+    /// The current input key for references. Earlier ones are in `older_references`, numbered from 1.
     reference: LockedKey,
     older_references: Vec<LockedKey>,
     tokens: Prf,
@@ -58,39 +59,39 @@ struct EpochKey {
     prf: Prf,
 }
 
-/// What an epoch may be used for.
+/// The permitted uses of an epoch's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EpochState {
-    /// Seals and opens.
+    /// Encrypts and decrypts.
     Active,
-    /// Opens only.
+    /// Decrypts only.
     DecryptOnly,
-    /// Neither, for ever.
+    /// Permanently unusable.
     Destroyed,
 }
 
-/// What may be known about an epoch.
+/// Non-secret information about an epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EpochInfo {
-    /// Its number, from 1.
+    /// Epoch number, starting at 1.
     pub number: u32,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// What it may be used for.
+    /// Permitted uses.
     pub state: EpochState,
-    /// About how often it sealed: counts since the keyring was last stored are lost with the process.
+    /// Approximate number of encryptions. Uses since the keyring was last stored are lost on restart.
     pub uses: u64,
 }
 
 impl Keyring {
-    /// A keyring with fresh keys and one epoch, number 1. `domain` is born with it and bound into everything it seals.
+    /// Generates a keyring with fresh keys and epoch 1. `domain` is created with it and bound into every ciphertext.
     pub fn generate(domain: Id, now: Timestamp, entropy: &dyn Entropy) -> Self {
         let [key, base, token, state, reference] = [(); 5].map(|()| LockedKey::random(entropy));
         let active = Epoch::new(1, now, 0, EpochKey::new(key));
         Self::assemble(domain, (active, Vec::new()), (reference, Vec::new()), [base, token, state])
     }
 
-    /// Derives what is derived. Epochs and reference keys come as the one in use and those before it.
+    /// Builds the keyring and derives its subkeys. Epochs and reference keys are passed as `(current, older)`.
     fn assemble(
         domain: Id,
         (active, older): (Epoch<EpochKey>, Vec<Epoch<Option<EpochKey>>>),
@@ -116,16 +117,16 @@ impl Keyring {
         }
     }
 
-    /// The data domain: kept through restores, in every AAD.
+    /// Returns the data domain. It is preserved across restores and is part of every AAD.
     pub fn domain(&self) -> Id {
         self.domain
     }
 
-    /// Makes a new active epoch; the one before only opens from now on. Returns the new number.
+    /// Creates a new active epoch and returns its number. The previous epoch becomes decrypt-only.
     ///
-    /// Store the keyring durably before anything is sealed under the new epoch.
+    /// Store the keyring durably before encrypting anything under the new epoch.
     pub fn rotate(&mut self, now: Timestamp, entropy: &dyn Entropy) -> u32 {
-        // A keyring is never rotated 2^32 times; if it were, the number would stay and the newest key would win.
+        // 2^32 rotations are unrealistic. If reached, the number saturates and the newest key takes precedence.
         let number = self.active.number.saturating_add(1);
         let fresh = Epoch::new(number, now, 0, EpochKey::new(LockedKey::random(entropy)));
         let Epoch { number: before, created, uses, key } = std::mem::replace(&mut self.active, fresh);
@@ -133,7 +134,7 @@ impl Keyring {
         number
     }
 
-    /// Every epoch there ever was, oldest first.
+    /// Returns all epochs, including destroyed ones, oldest first.
     pub fn epochs(&self) -> Vec<EpochInfo> {
         let older = self.older.iter().map(|epoch| match epoch.key {
             Some(_) => epoch.info(EpochState::DecryptOnly),
@@ -142,16 +143,15 @@ impl Keyring {
         older.chain([self.active.info(EpochState::Active)]).collect()
     }
 
-    /// The number of the epoch that seals.
+    /// Returns the number of the active epoch.
     pub fn active_epoch(&self) -> u32 {
         self.active.number
     }
 
-    /// Destroys the key of an epoch: what it sealed is unreadable for ever once no stored keyring holds it any more.
-    /// Destroying it twice is no error.
+    /// Destroys an epoch's key. Its data is unrecoverable once no stored keyring contains the key. Idempotent.
     ///
     /// # Errors
-    /// [`CryptoError::ActiveEpoch`] for the active one, [`CryptoError::UnknownEpoch`] for one that never was.
+    /// [`CryptoError::ActiveEpoch`] for the active epoch, [`CryptoError::UnknownEpoch`] for one that never existed.
     pub fn destroy_epoch(&mut self, number: u32) -> Result<(), CryptoError> {
         if number == self.active.number {
             return Err(CryptoError::ActiveEpoch(number));
@@ -162,17 +162,17 @@ impl Keyring {
         Ok(())
     }
 
-    /// Sealed names of the tenant.
+    /// Returns the tenant's path name cipher.
     pub fn names(&self) -> &Names {
         &self.names
     }
 
-    /// The look-up key of a token: HMAC-SHA-256, so that the database never holds a token.
+    /// Returns a token's lookup key (HMAC-SHA-256), so that the database never stores tokens.
     pub fn token_hash(&self, token: &[u8]) -> [u8; 32] {
         self.tokens.tag(&[token])
     }
 
-    /// The look-up key of an accessor; never equal to that of a token.
+    /// Returns an accessor's lookup key, domain-separated from token lookup keys.
     pub fn accessor_hash(&self, accessor: &[u8]) -> [u8; 32] {
         self.accessors.tag(&[accessor])
     }
@@ -182,7 +182,7 @@ impl Keyring {
         self.sums.tag(&[&self.domain.0, &sum.to_bytes()])
     }
 
-    /// Whether `signature` is that of `sum`. Takes the same time whatever differs.
+    /// Verifies the `signature` of `sum` in constant time.
     pub fn verify_sum(&self, sum: StateSum, signature: &[u8; 32]) -> bool {
         self.sign_sum(sum).ct_eq(signature).into()
     }
@@ -192,17 +192,18 @@ impl Keyring {
         Prf::new(&self.state).child("backup").tag(&[&self.domain.0, digest])
     }
 
-    /// Whether `signature` is that of `digest`, in constant time.
+    /// Verifies the `signature` of `digest` in constant time.
     pub fn verify_backup(&self, digest: &[u8; 32], signature: &[u8; 32]) -> bool {
         self.sign_backup(digest).ct_eq(signature).into()
     }
 
-    /// References of `tenant` under the newest reference epoch. Make them once and keep them.
+    /// Returns the reference generator for `tenant` under the newest reference epoch. Create it once and cache it.
     pub fn references(&self, tenant: &str) -> References {
         References::new(self.reference_epoch(), tenant, &self.reference)
     }
 
-    /// References of `tenant` under this epoch, to resolve old events; `None` if there never was such an epoch.
+    /// Returns the reference generator for `tenant` under `epoch`, for resolving old events, or `None` if there is no
+    /// such epoch.
     pub fn references_of(&self, tenant: &str, epoch: u32) -> Option<References> {
         let at = usize::try_from(epoch.checked_sub(1)?).ok()?;
         let key = if epoch == self.reference_epoch() { &self.reference } else { self.older_references.get(at)? };
@@ -214,14 +215,14 @@ impl Keyring {
         self.older_references.len() as u32 + 1
     }
 
-    /// Makes a new reference epoch and returns its number. Older ones stay, to resolve old events.
+    /// Creates a new reference epoch and returns its number. Older ones are retained for resolving old events.
     pub fn rotate_references(&mut self, entropy: &dyn Entropy) -> u32 {
         let before = std::mem::replace(&mut self.reference, LockedKey::random(entropy));
         self.older_references.push(before);
         self.reference_epoch()
     }
 
-    /// The active epoch, counted as used once more.
+    /// Returns the active epoch and increments its use count.
     fn sealing_epoch(&self) -> (u32, &Prf) {
         self.active.uses.fetch_add(1, Ordering::Relaxed);
         (self.active.number, &self.active.key.prf)
@@ -267,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn epochs_come_and_go() {
+    fn rotates_and_destroys_epochs() {
         let entropy = SeededEntropy::new(1);
         let mut ring = Keyring::generate(Id([1; 16]), Timestamp(5), &entropy);
         assert_eq!(ring.destroy_epoch(1), Err(CryptoError::ActiveEpoch(1)));
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn look_ups_and_signatures_are_apart() {
+    fn lookup_keys_and_signatures_are_domain_separated() {
         let entropy = SeededEntropy::new(1);
         let (a, b) =
             (Keyring::generate(Id::ZERO, Timestamp(0), &entropy), Keyring::generate(Id::ZERO, Timestamp(0), &entropy));

@@ -1,20 +1,20 @@
-//! Bytes in, bytes out: sealing rows and versions, the keyring, seals, names, references, the audit chain. No I/O.
+//! Cryptography without I/O: row and version encryption, the keyring, seals, names, references and the audit chain.
 //!
 //! | construction | standard | used for |
 //! |---|---|---|
-//! | AES-256-GCM, each key used for one sealing | NIST SP 800-38D | rows, versions, keyring, root key |
-//! | AES-256-SIV, deterministic by wish | RFC 5297 | path segments |
-//! | HMAC-SHA-256, HKDF-SHA-256 | RFC 2104, RFC 5869 | derivation, token look-up, references, state signature |
+//! | AES-256-GCM, single-use keys | NIST SP 800-38D | rows, versions, keyring, root key |
+//! | AES-256-SIV, intentionally deterministic | RFC 5297 | path segments |
+//! | HMAC-SHA-256, HKDF-SHA-256 | RFC 2104, RFC 5869 | derivation, token lookup, references, state signature |
 //! | Argon2id | RFC 9106 | the passphrase seal, passwords |
-//! | bcrypt | as OpenBSD | passwords that were hashed elsewhere |
+//! | bcrypt | as OpenBSD | imported password hashes |
 //! | Shamir over GF(2^8), polynomial 0x11b | as Vault and OpenBao | unseal shares |
 //! | SHA-256 | FIPS 180-4 | audit chain |
 //!
-//! Reading order: [`error`], [`memory`] (where keys live, and the only `unsafe`), `kdf`, `place` (what a sealing is bound
-//! to), `aead`, `capsule` (small things under one key), [`seal`] and [`shamir`] (how the root key is kept), [`password`], [`names`],
+//! Reading order: [`error`], [`memory`] (key storage, and the only `unsafe`), `kdf`, `aad` (associated
+//! data), `aead`, `capsule` (small values under one key), [`seal`] and [`shamir`] (root key protection), [`password`], [`names`],
 //! [`references`], [`keyring`] (rows, versions, tokens), [`chain`].
 //!
-//! Nothing here reads a clock or draws randomness by itself: both come in as arguments.
+//! Time and randomness are always passed in as arguments.
 
 pub mod error;
 

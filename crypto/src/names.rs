@@ -1,7 +1,7 @@
-//! Sealed names: a path segment becomes the same bytes each time, so that the database can look it up and knows nothing.
+//! Deterministic encryption of path segments, so that the database can look them up without learning them.
 //!
-//! What leaks: that two siblings are equal (there are none) and the length of each segment. The parent is in the
-//! additional data, so equal segments under different parents look unrelated.
+//! This leaks each segment's length and equality between siblings (which are always distinct). The parent is part of
+//! the associated data, so equal segments under different parents look unrelated.
 
 use aes_siv::KeyInit;
 use aes_siv::siv::Aes256Siv;
@@ -14,14 +14,14 @@ use crate::memory::Locked;
 /// Bytes that sealing adds to a segment: the synthetic IV, which comes first.
 pub const NAME_OVERHEAD: usize = 16;
 
-/// Seals and opens path segments, and numbers folders, of one tenant.
+/// Encrypts and decrypts one tenant's path segments and derives its folder IDs.
 pub struct Names {
     siv: Locked<[u8; 64]>,
     folders: Prf,
 }
 
 impl Names {
-    /// Names under the tenant's base key.
+    /// Derives the name keys from the tenant's base key.
     pub(crate) fn new(base: &Prf) -> Self {
         let mut siv = Locked::new([0; 64]);
         siv[..32].copy_from_slice(base.derive("name.mac", &[0; 32]).expose());
@@ -29,9 +29,10 @@ impl Names {
         Self { siv, folders: base.child("folder") }
     }
 
-    /// The id of a folder: HMAC-SHA-256 of mount and path, cut to 16 bytes. The empty path is the mount's root folder.
+    /// Returns a folder's ID: HMAC-SHA-256 of mount and path, truncated to 16 bytes.
     ///
-    /// `path` is the canonical path inside the mount. One path has one id for ever; nobody without the key can compute it.
+    /// `path` is the canonical path inside the mount, empty for its root folder. The ID is stable and cannot be
+    /// computed without the key.
     pub fn folder(&self, mount: Id, path: &[u8]) -> Id {
         let mut id = [0; 16];
         id.copy_from_slice(&self.folders.tag(&[&mount.0, path])[..16]);
@@ -48,10 +49,11 @@ impl Names {
         self.seal_after(&parent.0, parent, segment)
     }
 
-    /// The segment that was sealed under `parent`.
+    /// Decrypts a segment sealed under `parent`.
     ///
     /// # Errors
-    /// [`CryptoError::Malformed`] if `sealed` is too short, [`CryptoError::Integrity`] if it is not a name under `parent`.
+    /// [`CryptoError::Malformed`] if `sealed` is too short, [`CryptoError::Integrity`] if it is not a name under
+    /// `parent`.
     pub fn open(&self, parent: Id, sealed: &[u8]) -> Result<Vec<u8>, CryptoError> {
         let Some((tag, text)) = sealed.split_first_chunk::<NAME_OVERHEAD>() else {
             return Err(CryptoError::Malformed);
@@ -71,7 +73,7 @@ impl Names {
         out.extend_from_slice(segment);
         match Aes256Siv::new((&*self.siv).into()).encrypt_inout_detached([parent.0], (&mut out[start..]).into()) {
             Ok(tag) => out[prefix.len()..start].copy_from_slice(&tag),
-            Err(_) => out.clear(), // unreachable: only more than 126 headers are refused, and this is one
+            Err(_) => out.clear(), // unreachable: fails only with more than 126 headers, and there is one
         }
         out
     }
@@ -89,7 +91,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_name_opens_only_under_its_parent(parent: [u8; 16], other: [u8; 16], segment: Vec<u8>, rubbish: Vec<u8>) {
+        fn name_decrypts_only_under_its_parent(parent: [u8; 16], other: [u8; 16], segment: Vec<u8>, rubbish: Vec<u8>) {
             let names = names();
             let sealed = names.seal(Id(parent), &segment);
             prop_assert_eq!(sealed.len(), segment.len() + NAME_OVERHEAD);

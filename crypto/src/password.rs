@@ -1,7 +1,7 @@
-//! Passwords: how they are kept, and how one is proven.
+//! Password hashing and verification.
 //!
-//! Kept as text: Argon2id as PHC strings (`$argon2id$v=19$m=19456,t=2,p=1$…`), and bcrypt (`$2b$10$…`) where somebody brought a
-//! hash along. A hash that is not of today's kind is replaced at the next log-in, the only time at which the password is known.
+//! Hashes are stored as text: Argon2id PHC strings (`$argon2id$v=19$m=19456,t=2,p=1$…`), or bcrypt (`$2b$10$…`) for
+//! imported hashes. An outdated hash is replaced at the next login, the only time the password is available.
 
 use argon2::password_hash::phc::PasswordHash as Phc;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
@@ -9,28 +9,28 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use bcrypt::HashParts;
 use keyward_model::{Entropy, SecretBytes};
 
-/// Memory of one hash, in KiB. WHY so much and not more: many people log in at once (OWASP's recommendation for Argon2id).
+/// Argon2id memory cost in KiB, as recommended by OWASP. No higher, because many logins may run concurrently.
 const MEMORY_KIB: u32 = 19 * 1024;
 /// Passes over that memory.
 const PASSES: u32 = 2;
-/// Octets of a password that bcrypt looks at. The others would count for nothing.
+/// bcrypt ignores password bytes beyond this length.
 const BCRYPT_BYTES_MAX: usize = 72;
-/// The least cost of a bcrypt hash that is taken.
+/// Minimum accepted bcrypt cost.
 const BCRYPT_COST_MIN: u32 = 5;
-/// The greatest: it takes seconds.
+/// Maximum accepted bcrypt cost. Verification at this cost takes seconds.
 const BCRYPT_COST_MAX: u32 = 15;
 
 /// The hash of a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PasswordHash(String);
 
-/// Why a bcrypt hash is not taken.
+/// The reason a bcrypt hash was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BcryptError {
-    /// It is none.
+    /// Not a bcrypt hash.
     #[error("password_hash is not a valid bcrypt hash")]
     Malformed,
-    /// Guessing would be quick.
+    /// The cost is too low to resist guessing.
     #[error("bcrypt cost of {0} is too low, want {BCRYPT_COST_MIN} at minimum")]
     TooCheap(u32),
     /// Logging in would take too long.
@@ -44,14 +44,14 @@ impl PasswordHash {
         let mut salt = [0; 16];
         entropy.fill(&mut salt);
         let hash = argon2().hash_password_with_salt(password.expose(), &salt);
-        // Salt and parameters are constants in size, and a password of any length can be hashed.
+        // Cannot fail: the salt size and parameters are constant, and passwords may have any length.
         Self(hash.map(|hash| hash.to_string()).unwrap_or_default())
     }
 
-    /// Takes a bcrypt hash that was made elsewhere.
+    /// Imports a bcrypt hash.
     ///
     /// # Errors
-    /// It is none, or its cost is out of bounds.
+    /// The hash is malformed or its cost is out of bounds.
     pub fn from_bcrypt(text: &str) -> Result<Self, BcryptError> {
         let parts: HashParts = text.parse().map_err(|_| BcryptError::Malformed)?;
         match parts.get_cost() {
@@ -61,17 +61,17 @@ impl PasswordHash {
         }
     }
 
-    /// One that was kept as text.
+    /// Wraps a stored hash.
     pub fn from_text(text: String) -> Self {
         Self(text)
     }
 
-    /// To be kept: no secret that opens anything, and still nothing to be shown.
+    /// Returns the hash for storage. It is not a credential, but must not be displayed.
     pub fn text(&self) -> &str {
         &self.0
     }
 
-    /// Whether this is the password. Takes as long as hashing it did. A text that is no hash has no password.
+    /// Verifies `password`. Takes as long as hashing it. A malformed hash matches no password.
     pub fn proves(&self, password: &SecretBytes) -> bool {
         let password = password.expose();
         if self.0.starts_with("$2") {
@@ -80,14 +80,14 @@ impl PasswordHash {
         Phc::new(&self.0).is_ok_and(|hash| argon2().verify_password(password, &hash).is_ok())
     }
 
-    /// Whether it is as [`PasswordHash::of`] makes them today.
+    /// Whether the hash uses the current algorithm and parameters of [`PasswordHash::of`].
     pub fn is_current(&self) -> bool {
         self.0.starts_with(&format!("$argon2id$v=19$m={MEMORY_KIB},t={PASSES},p=1$"))
     }
 }
 
 fn argon2() -> Argon2<'static> {
-    // The constants are within the bounds of the algorithm; a test hashes by them.
+    // The constants are within the algorithm's bounds, which a test confirms.
     let params = Params::new(MEMORY_KIB, PASSES, 1, None).unwrap_or_default();
     Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
 }
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_password_counts() {
+    fn long_passwords_are_not_truncated() {
         let entropy = SeededEntropy::new(1);
         let long = "x".repeat(72);
         let hash = PasswordHash::of(&secret(&format!("{long}a")), &entropy);
@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn bcrypt_hashes_of_others_are_taken() {
+    fn accepts_imported_bcrypt_hashes() {
         // Made by `htpasswd -nbB -C 5`, from the tests of Apache's and others' tools: `U*U` in the vectors of crypt_blowfish.
         let text = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";
         let hash = PasswordHash::from_bcrypt(text).unwrap();
         assert!(hash.proves(&secret("U*U")) && !hash.proves(&secret("U*V")) && !hash.is_current());
         let full = PasswordHash(bcrypt::hash("y".repeat(72), 5).unwrap());
         assert!(full.proves(&secret(&"y".repeat(72))));
-        assert!(!full.proves(&secret(&"y".repeat(73))), "what bcrypt does not look at is not ignored");
+        assert!(!full.proves(&secret(&"y".repeat(73))), "passwords beyond bcrypt's limit are rejected");
         for (text, error) in [
             ("", BcryptError::Malformed),
             ("$2a$05$CCCC", BcryptError::Malformed),

@@ -1,17 +1,17 @@
-//! Where sealed bytes belong: the canonical additional data (AAD) that every sealing is bound to.
+//! The canonical additional authenticated data (AAD) that binds each ciphertext to its location.
 //!
-//! The encoding is a list of fields, each a 4-byte big-endian length and its bytes:
-//! `"keyward.v1"`, suite, data domain, tenant, object kind, then the fields of that kind in fixed order. Nothing can be
-//! moved from one field to the next, and an absent number (no bytes) differs from zero (eight bytes).
+//! The encoding is a list of fields, each a 4-byte big-endian length followed by its bytes: `"keyward.v1"`, suite, data
+//! domain, tenant, object kind, then that kind's fields in fixed order. Field boundaries are unambiguous, and an absent
+//! number (no bytes) differs from zero (eight bytes).
 
 use keyward_model::Id;
 
 use crate::aead::SUITE;
 
-/// The one tenant there is for now. Bound into every sealing, so that more tenants need no new format.
+/// The only tenant for now. Bound into every ciphertext, so that adding tenants needs no format change.
 pub(crate) const TENANT: Id = Id::ZERO;
 
-/// What kind of thing is sealed. The number is part of the format.
+/// The kind of encrypted object. The discriminant is part of the stored format.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -23,14 +23,14 @@ pub(crate) enum Kind {
     Wrap = 3,
     /// The keyring, or the root key, under one key outside the keyring.
     Capsule = 4,
-    /// What is known of a token, under a key for such.
+    /// A token's contents, under the sealed-token key.
     Token = 5,
 }
 
-/// Long enough for a row of any table with a short name: then a place costs no allocation.
+/// Inline capacity. Enough for a row of any table with a short name, which avoids an allocation.
 const INLINE: usize = 320;
 
-/// A place under construction.
+/// Builder for the AAD encoding.
 pub(crate) struct Place {
     inline: [u8; INLINE],
     length: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// The fields that every place starts with.
+    /// Starts an AAD with the fields common to all kinds.
     pub(crate) fn new(domain: Id, kind: Kind) -> Self {
         let mut place = Self { inline: [0; INLINE], length: 0, spill: Vec::new() };
         place.field(b"keyward.v1");
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_encoding_is_fixed() {
+    fn encoding_is_stable() {
         let mut place = Place::new(Id([0xd0; 16]), Kind::Wrap);
         place.number(5);
         place.optional(None);
@@ -106,7 +106,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn spilling_changes_nothing(fields: Vec<Vec<u8>>) {
+        fn heap_spill_preserves_encoding(fields: Vec<Vec<u8>>) {
             let mut place = Place::new(Id::ZERO, Kind::Row);
             let mut expected = place.as_bytes().to_vec();
             for field in &fields {

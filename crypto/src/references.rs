@@ -1,6 +1,7 @@
-//! References: how audit events and caches name a secret without telling its path.
+//! References: opaque names for a secret in audit events and caches that do not reveal its path.
 //!
-//! A reference correlates; it never authorises and never keys a value cache, because it is cut to 128 bits.
+//! A reference is for correlation only. It is truncated to 128 bits, so it must never authorise access or key a value
+//! cache.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -8,7 +9,7 @@ use keyward_model::Secret;
 
 use crate::kdf::{Prf, hkdf};
 
-/// Makes the references of one tenant under one key epoch.
+/// Generates one tenant's references under one key epoch.
 pub struct References {
     epoch: u32,
     tenant: String,
@@ -19,13 +20,13 @@ impl References {
     /// References of `tenant` under the random input key of `epoch`:
     /// `K = HKDF-SHA256(ikm, salt = "keyward:ref", info = tenant, L = 32)`.
     pub(crate) fn new(epoch: u32, tenant: &str, ikm: &[u8; 32]) -> Self {
-        // HMAC pads a short key with zeros, so the padded salt is the salt.
+        // HMAC zero-pads short keys, so padding the salt does not change the result.
         let mut salt = [0; 32];
         salt[..11].copy_from_slice(b"keyward:ref");
         Self::with_key(epoch, tenant, &hkdf(&salt, ikm, tenant.as_bytes()))
     }
 
-    /// References under a key that is used as it is, for compatibility with a tenant salt from elsewhere.
+    /// Uses `key` directly, for compatibility with an imported tenant salt.
     pub fn with_key(epoch: u32, tenant: &str, key: &Secret<[u8; 32]>) -> Self {
         Self { epoch, tenant: tenant.to_owned(), key: Prf::new(key.expose()) }
     }

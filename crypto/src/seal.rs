@@ -1,7 +1,8 @@
-//! Seals: how the root key is kept while the server is down.
+//! Seals, which protect the root key at rest.
 //!
-//! The root key is random and wraps the keyring only. A seal wraps the root key into a blob that may lie in the open;
-//! any one of several seals opens it. Blobs are bound to a context (data domain and purpose, chosen by the caller).
+//! The root key is random and wraps only the keyring. A seal wraps the root key into a blob that is safe to store
+//! unprotected; any one of several seals can recover the key. Blobs are bound to a caller-chosen context (data domain
+//! and purpose).
 
 use std::fmt;
 
@@ -22,8 +23,8 @@ impl RootKey {
         Self(LockedKey::random(entropy))
     }
 
-    /// Takes a root key that was kept elsewhere.
-    #[expect(clippy::needless_pass_by_value, reason = "custody moves in: the caller's copy is wiped on return")]
+    /// Imports an existing root key.
+    #[expect(clippy::needless_pass_by_value, reason = "takes ownership so that the caller's copy is wiped on return")]
     pub fn from_secret(key: Secret<[u8; 32]>) -> Self {
         Self(LockedKey::copy_of(key.expose()))
     }
@@ -33,15 +34,15 @@ impl RootKey {
         Capsule::Held.seal(&self.0, context, &[], secret, entropy)
     }
 
-    /// Unwraps what [`RootKey::wrap`] gave for the same `context`.
+    /// Unwraps the output of [`RootKey::wrap`] for the same `context`.
     ///
     /// # Errors
-    /// As [`Seal::unwrap`].
+    /// See [`Seal::unwrap`].
     pub fn unwrap(&self, blob: &[u8], context: &[u8]) -> Result<SecretBytes, CryptoError> {
         Capsule::Held.open::<0>(&self.0, context, blob)
     }
 
-    /// The key itself. Every call is a place to review.
+    /// Returns the raw key. Every call site needs security review.
     pub fn expose(&self) -> &[u8; 32] {
         &self.0
     }
@@ -64,21 +65,22 @@ pub trait Seal: Send + Sync {
     /// If the seal cannot be used now.
     fn wrap(&self, root: &RootKey, context: &[u8], entropy: &dyn Entropy) -> Result<Vec<u8>, CryptoError>;
 
-    /// Unwraps what [`Seal::wrap`] gave for the same `context`.
+    /// Unwraps the output of [`Seal::wrap`] for the same `context`.
     ///
     /// # Errors
-    /// [`CryptoError::WrongKey`] if the blob is whole but another key sealed it; [`CryptoError::Integrity`] if it is
-    /// damaged or meant for another context; [`CryptoError::Malformed`] or [`CryptoError::UnknownSuite`] if it is no such blob.
+    /// [`CryptoError::WrongKey`] if the blob is intact but was sealed with another key; [`CryptoError::Integrity`] if
+    /// it is corrupt or for another context; [`CryptoError::Malformed`] or [`CryptoError::UnknownSuite`] if it is not a
+    /// blob of this seal.
     fn unwrap(&self, blob: &[u8], context: &[u8]) -> Result<RootKey, CryptoError>;
 }
 
-/// Seal by a 32-byte key that the operator keeps in a file: the server unseals itself.
+/// A seal that uses a 32-byte key from a file, so the server can unseal automatically.
 #[derive(Debug)]
 pub struct KeyFileSeal(LockedKey);
 
 impl KeyFileSeal {
-    /// The seal under the content of the key file.
-    #[expect(clippy::needless_pass_by_value, reason = "custody moves in: the caller's copy is wiped on return")]
+    /// Creates the seal from the key file's contents.
+    #[expect(clippy::needless_pass_by_value, reason = "takes ownership so that the caller's copy is wiped on return")]
     pub fn new(key: Secret<[u8; 32]>) -> Self {
         Self(LockedKey::copy_of(key.expose()))
     }
@@ -98,7 +100,7 @@ impl Seal for KeyFileSeal {
     }
 }
 
-/// Seal by a key that is split into shares: people unseal.
+/// A seal whose key is split into Shamir shares, so operators unseal manually.
 #[derive(Debug)]
 pub struct ShamirSeal(LockedKey);
 
@@ -108,11 +110,10 @@ impl ShamirSeal {
         Self(LockedKey::random(entropy))
     }
 
-    /// The seal whose key the shares make. Shares that do not belong together give a wrong key, which
-    /// [`Seal::unwrap`] notices.
+    /// Reconstructs the seal from its shares. Mismatched shares produce a wrong key, which [`Seal::unwrap`] detects.
     ///
     /// # Errors
-    /// As [`shamir::combine`].
+    /// See [`shamir::combine`].
     pub fn from_shares(shares: &[SecretBytes]) -> Result<Self, ShareError> {
         Ok(Self(LockedKey::copy_of(shamir::combine(shares)?.expose())))
     }
@@ -140,7 +141,7 @@ impl Seal for ShamirSeal {
     }
 }
 
-/// What one derivation from a passphrase costs (Argon2id, RFC 9106).
+/// Cost parameters for deriving a key from a passphrase (Argon2id, RFC 9106).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PassphraseCost {
     memory_kib: u32,
@@ -149,11 +150,11 @@ pub struct PassphraseCost {
 }
 
 impl PassphraseCost {
-    /// 64 MiB, 3 passes, 4 lanes: the second recommended option of RFC 9106 §4, for machines that share their memory.
+    /// 64 MiB, 3 passes, 4 lanes: the second recommended option of RFC 9106 §4, for memory-constrained machines.
     pub const RECOMMENDED: Self = Self { memory_kib: 64 * 1024, passes: 3, lanes: 4 };
 
-    /// A cost within the bounds that [`Seal::unwrap`] accepts from a blob, too: memory 8 KiB per lane to 1 GiB,
-    /// 1 to 64 passes, 1 to 16 lanes.
+    /// Validates a cost: memory from 8 KiB per lane to 1 GiB, 1 to 64 passes, 1 to 16 lanes. [`Seal::unwrap`] applies
+    /// the same bounds to blobs.
     ///
     /// # Errors
     /// [`CryptoError::CostOutOfBounds`].
@@ -165,7 +166,8 @@ impl PassphraseCost {
     }
 }
 
-/// Seal by a passphrase. The blob holds salt and cost; wrapping and unwrapping take as long as the cost says (100 ms).
+/// A seal that uses a passphrase. The blob stores the salt and cost, which determines how long wrapping and unwrapping
+/// take (100 ms).
 #[derive(Debug)]
 pub struct PassphraseSeal {
     passphrase: SecretBytes,
@@ -176,7 +178,7 @@ pub struct PassphraseSeal {
 const PASSPHRASE_EXTRA: usize = 28;
 
 impl PassphraseSeal {
-    /// The seal under `passphrase`, wrapping at `cost`. Unwrapping goes by the cost in the blob.
+    /// Creates a seal that wraps at `cost`. Unwrapping uses the cost stored in the blob.
     pub fn new(passphrase: SecretBytes, cost: PassphraseCost) -> Self {
         Self { passphrase, cost }
     }

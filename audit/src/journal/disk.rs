@@ -1,4 +1,4 @@
-//! The few things a journal asks of the file system, in one place so that a test can make them fail.
+//! File system operations of the journal, collected here so that tests can inject faults.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -18,12 +18,12 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Makes a new file, readable by its owner alone; there must be none.
+    /// Creates a new file with mode 0600. Fails if it exists.
     pub(super) fn create(path: &Path) -> Result<Self, JournalError> {
         Self::with(path, OpenOptions::new().create_new(true))
     }
 
-    /// Opens the file that is there.
+    /// Opens an existing file.
     pub(super) fn open(path: &Path) -> Result<Self, JournalError> {
         Self::with(path, &mut OpenOptions::new())
     }
@@ -33,7 +33,7 @@ impl Segment {
         Ok(Self { path: path.to_path_buf(), file, flushing: Mutex::new(()) })
     }
 
-    /// The same file under another name. The folder is not flushed.
+    /// Renames the file. Does not sync the directory.
     pub(super) fn rename(mut self, path: &Path) -> Result<Self, JournalError> {
         std::fs::rename(&self.path, path).map_err(|source| io_error(path, source))?;
         self.path = path.to_path_buf();
@@ -48,11 +48,11 @@ pub(super) struct Disk {
     pub(super) faults: faults::Faults,
 }
 
-/// The zeros that one call writes: small, so that records get in between.
+/// Zeros for one write call. Kept small so that record writes can interleave.
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 impl Disk {
-    /// Writes all of `bytes`; a failure says how many were written before it.
+    /// Writes all of `bytes`. The error includes the number of bytes already written.
     pub(super) fn write_all_at(&self, file: &File, bytes: &[u8], at: u64) -> Result<(), (u64, io::Error)> {
         let mut done = 0;
         while done < bytes.len() {
@@ -66,7 +66,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Writes zeros from `from` up to `to`; a failure says how many were written before it.
+    /// Zero-fills `from..to`. The error includes the number of bytes already written.
     pub(super) fn write_zeros(&self, file: &File, from: u64, to: u64) -> Result<(), (u64, io::Error)> {
         let mut at = from;
         while at < to {
@@ -77,7 +77,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Waits until the disk has what was written to the file.
+    /// Flushes the file's data to disk.
     pub(super) fn flush(&self, file: &File) -> io::Result<()> {
         #[cfg(test)]
         self.faults.flush()?;
@@ -91,17 +91,17 @@ impl Disk {
     }
 }
 
-/// Whether the error says that there is no space, as opposed to something being broken.
+/// Whether the error means out of space or quota, rather than a disk failure.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Makes the names in a folder durable.
+/// Makes a directory's entries durable.
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Claims the stream for this process; the claim ends when the file is closed, however that comes about.
+/// Takes an exclusive lock on the stream. It is released when the file is closed, including on a crash.
 pub(super) fn lock(dir: &Path, stream: &str) -> Result<File, JournalError> {
     let path = dir.join(format!("{stream}.lock"));
     let file = Segment::with(&path, OpenOptions::new().create(true))?.file;
@@ -114,7 +114,7 @@ pub(super) fn lock(dir: &Path, stream: &str) -> Result<File, JournalError> {
 
 #[cfg(test)]
 pub(super) mod faults {
-    //! A disk that runs full or breaks when told.
+    //! Fault injection: a full or failing disk.
 
     use std::fs::File;
     use std::io;
@@ -138,7 +138,7 @@ pub(super) mod faults {
             if self.flush_fails.load(Ordering::SeqCst) { Err(io::Error::other("the disk is gone")) } else { Ok(()) }
         }
 
-        /// What of `bytes` still fits.
+        /// Returns the prefix of `bytes` that fits.
         pub(super) fn cut<'a>(&self, file: &File, bytes: &'a [u8], at: u64) -> io::Result<&'a [u8]> {
             let max = self.file_bytes_max.load(Ordering::SeqCst).max(file.metadata()?.len());
             let fits = usize::try_from(max.saturating_sub(at)).unwrap_or(usize::MAX).min(bytes.len());

@@ -1,4 +1,4 @@
-//! The journal's own thread: zeros ahead of the records, the next segment, and closed segments cut to their length.
+//! Background thread that zero-fills ahead of the records, preallocates the next segment and truncates closed segments.
 
 use std::io;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use super::{Durability, Shared, State};
 /// How far ahead of the records the segment is filled, in bytes: more than a fast node writes while one chunk is filled.
 const AHEAD: u64 = 8 << 20;
 
-/// How much is filled at a time.
+/// Bytes filled per step.
 const CHUNK: u64 = 1 << 20;
 
 impl Shared {
-    /// Whether the active segment is short of zeros.
+    /// Whether the active segment needs more zero-filled space.
     pub(super) fn wants_filling(&self, state: &State) -> bool {
         state.filled < self.segment_bytes && state.filled - state.end < AHEAD
     }
@@ -24,13 +24,13 @@ impl Shared {
         state.next.is_none() && state.end > self.segment_bytes / 2
     }
 
-    /// Works until the journal is closed, and every closed segment is cut; or until it is poisoned.
+    /// Runs until the journal is closed and all closed segments are truncated, or until it is poisoned.
     pub(super) fn fill_ahead(&self) {
         let mut state = self.lock();
         while !self.poisoned.load(Ordering::Acquire) {
             if let Some((segment, end)) = state.closed.pop() {
                 drop(state);
-                // A closed segment that stays too long does no harm: its records are durable, and zeros are no records.
+                // A failed truncation is harmless: the records are durable, and trailing zeros are ignored.
                 drop(segment.file.set_len(end).and_then(|()| segment.file.sync_all()));
                 state = self.lock();
             } else if state.stop {
@@ -57,12 +57,12 @@ impl Shared {
             }
         }
         if let Some((segment, _)) = state.next.take() {
-            // What is left of it is removed when the next one is prepared.
+            // If this fails, the file is removed when the next segment is prepared.
             drop(std::fs::remove_file(&segment.path));
         }
     }
 
-    /// Fills with zeros and flushes, so that later flushes find the file's metadata durable. Gives how far it came, and
+    /// Zero-fills and flushes, so that later flushes need not write file metadata. Returns the offset reached and
     /// whether the disk was full.
     fn fill(&self, segment: &Segment, from: u64, to: u64) -> (u64, bool) {
         let (filled, full) = match self.disk.write_zeros(&segment.file, from, to) {
@@ -70,16 +70,16 @@ impl Shared {
             Err((written, error)) => (from + written, self.full_or_poison(error)),
         };
         if filled > from && self.durability == Durability::Fsync {
-            // A failure has poisoned the journal; there is nobody else to tell.
+            // A failure poisons the journal, so the error can be dropped.
             drop(self.sync_segment(segment));
         }
         (filled, full)
     }
 
-    /// The next segment under its provisional name; `None` if it could not be made now.
+    /// Creates the next segment under a temporary name. Returns `None` on failure.
     fn prepare_next(&self) -> Option<(Segment, u64)> {
         let path = self.dir.join(format!("{}.next", self.signer.stream));
-        // A stop may have left one, of any content.
+        // A previous run may have left this file behind, with arbitrary content.
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return None,
             _ => {}

@@ -1,8 +1,8 @@
-//! Finding the end of a stream after a stop, clean or not.
+//! Finds the end of a stream after a clean or unclean shutdown.
 //!
-//! Unwritten bytes of a segment are zeros, and nothing is ever overwritten by something else. So what a power cut leaves
-//! is an unfinished last line, or holes of zeros where a page did not reach the disk; neither was acknowledged. A complete
-//! line that is not what was written is something else: damage, and no reason to go on.
+//! Unwritten bytes of a segment are zeros, and records are never overwritten. Power loss can therefore leave only an
+//! incomplete last line, or holes of zeros where a page did not reach the disk; neither was acknowledged. A complete
+//! line that differs from what was written is corruption, and recovery fails.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -21,23 +21,23 @@ use crate::checkpoint::{CHECKPOINT_EVENTS, Signed};
 use crate::line;
 use crate::reader::{Reader, Token};
 
-/// A part of a segment that is looked through from its beginning; a good deal longer than any line.
+/// Range size at which binary search switches to a linear scan. Much longer than any line.
 const READ_THROUGH_BYTES: u64 = 512 << 10;
 
-/// What was cut off the end of a stream that was not stopped cleanly.
+/// The tail truncated from a stream after an unclean shutdown.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cut {
     /// The segment.
     pub path: PathBuf,
-    /// From where, in bytes.
+    /// Byte offset of the truncation.
     pub at: u64,
-    /// How many bytes, but for zeros at the end.
+    /// Bytes removed, excluding trailing zeros.
     pub bytes: u64,
-    /// Where they are kept, if more than an unfinished line was cut.
+    /// Path of a copy of the removed bytes, if they included complete lines.
     pub kept: Option<PathBuf>,
 }
 
-/// Where the stream goes on.
+/// The recovered state from which the stream continues.
 pub(super) struct Recovered {
     pub(super) chain: Chain,
     pub(super) segment: Segment,
@@ -47,27 +47,28 @@ pub(super) struct Recovered {
     pub(super) unfinished: Vec<String>,
 }
 
-/// What a segment holds.
+/// Result of scanning a segment.
 struct Scan {
     chain: Chain,
-    /// The ids of the last records, as far back as they name the highest index of the log.
+    /// IDs of the trailing records that carry the highest Raft index.
     unfinished: Vec<String>,
     /// End of the last record.
     end: u64,
-    /// Whether the segment says how far the log is recorded.
+    /// Whether the segment has a checkpoint, which gives the highest Raft index recorded.
     knows_index: bool,
     /// End of the last byte that is not zero.
     used: u64,
-    /// Complete lines behind the first hole.
+    /// Whether complete lines follow the first hole.
     lines_behind: bool,
 }
 
-/// The file name of the segment that begins with record `first`: names sort as their records do.
+/// Returns the file name of the segment that starts with record `first`. Names sort in record order.
 pub(super) fn segment_name(stream: &str, first: u64) -> String {
     format!("{stream}.{first:020}.jsonl")
 }
 
-/// Finds the end of the stream, cuts off what is unfinished, and opens the last segment; or begins the stream.
+/// Finds the end of the stream, truncates an incomplete tail and opens the last segment. Creates the stream if it is
+/// empty.
 pub(super) fn recover(dir: &Path, stream: &str) -> Result<Recovered, JournalError> {
     let mut segments = segments(dir, stream).map_err(|source| io_error(dir, source))?;
     let mut cut = None;
@@ -85,7 +86,7 @@ pub(super) fn recover(dir: &Path, stream: &str) -> Result<Recovered, JournalErro
         trimmed.map_err(|source| io_error(&path, source))?;
         let mut chain = scan.chain;
         if let (false, Some((first, path))) = (scan.knows_index, segments.pop()) {
-            // It ends with a checkpoint.
+            // The previous segment ends with a checkpoint.
             chain.last_index = chain.last_index.max(self::scan(&path, stream, first)?.chain.last_index);
         }
         return Ok(Recovered { chain, segment, end: scan.end, cut, unfinished: scan.unfinished });
@@ -112,11 +113,11 @@ pub(crate) fn segments(dir: &Path, stream: &str) -> io::Result<Vec<(u64, PathBuf
     Ok(out)
 }
 
-/// The hash of record `seq` of the stream, if it is there. Lines that are no records are passed over.
+/// Returns the hash of record `seq`, if present. Invalid lines are skipped.
 pub(super) fn hash_of(dir: &Path, stream: &str, seq: u64) -> io::Result<Option<[u8; 32]>> {
     let Some((_, path)) = segments(dir, stream)?.into_iter().rfind(|(first, _)| *first <= seq) else { return Ok(None) };
     let file = fs::File::open(&path)?;
-    // They stand in order: halve the part of the file in which the wanted one begins.
+    // Records are ordered by `seq`, so use binary search.
     let (mut from, mut to) = (0, file.metadata()?.len());
     while to - from > READ_THROUGH_BYTES {
         let middle = from + (to - from) / 2;
@@ -136,8 +137,8 @@ struct Found {
     hash: [u8; 32],
 }
 
-/// The first record that begins in this part of a segment and has a wanted `seq`. The part may begin within a line: what is
-/// left of that is no record.
+/// Returns the first record that starts in `part` and whose `seq` satisfies `wanted`. If `part` starts mid-line, that
+/// partial line is skipped.
 fn first_record(mut file: &fs::File, part: Range<u64>, wanted: impl Fn(u64) -> bool) -> io::Result<Option<Found>> {
     file.seek(SeekFrom::Start(part.start))?;
     let mut reader = Reader::new(file);
@@ -156,7 +157,7 @@ fn first_record(mut file: &fs::File, part: Range<u64>, wanted: impl Fn(u64) -> b
     Ok(None)
 }
 
-/// Follows the chain through a segment to its end.
+/// Verifies the chain through a segment to its end.
 fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
     let failed = |source| io_error(path, source);
     let mut reader = Reader::open(path).map_err(failed)?;
@@ -176,7 +177,7 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
                 let damaged = || JournalError::Damaged { path: path.to_path_buf(), at };
                 let line = line::parse(bytes).map_err(|line::NonCanonical| damaged())?;
                 if at == 0 && first > 1 {
-                    // The segment before ended with a checkpoint.
+                    // The previous segment ended with a checkpoint.
                     scan.chain.seq = first - 1;
                     scan.chain.hash = line.prev;
                     scan.chain.covered(line.prev);
@@ -193,7 +194,7 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
                     let signed = Signed::parse(line.checkpoint.unwrap_or_default());
                     let says = signed.map_err(|line::NonCanonical| damaged())?.says;
                     index = says.index;
-                    is_next = says.count < CHECKPOINT_EVENTS; // else it may stand amid the records of one index
+                    is_next = says.count < CHECKPOINT_EVENTS; // a full one may split the records of one index
                     scan.knows_index = true;
                     scan.chain.covered(line.hash);
                 } else {
@@ -217,7 +218,7 @@ fn scan(path: &Path, stream: &str, first: u64) -> Result<Scan, JournalError> {
     Ok(scan)
 }
 
-/// Reports what is to be cut, and keeps a copy if there are whole lines in it.
+/// Describes the tail to be truncated, and saves a copy if it contains complete lines.
 fn set_aside(path: &Path, scan: &Scan) -> io::Result<Cut> {
     let mut cut = Cut { path: path.to_path_buf(), at: scan.end, bytes: scan.used - scan.end, kept: None };
     if scan.lines_behind {

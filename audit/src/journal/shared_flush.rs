@@ -1,4 +1,4 @@
-//! The flush that many share: a thread of the journal's own, for those who have other work while the disk takes its time.
+//! Group commit: a background thread flushes once for all asynchronous appenders.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -7,11 +7,11 @@ use std::task::{Context, Poll, Waker};
 
 use super::{JournalError, Shared};
 
-/// Who waits for the disk. A ticket stands for everything that was in the stream when it was drawn.
+/// Appenders waiting for a flush. A ticket covers everything that was in the stream when it was issued.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     line: Mutex<Line>,
-    /// A ticket was drawn, or the journal is being closed.
+    /// Signalled when a ticket is issued or the journal is closing.
     called: Condvar,
 }
 
@@ -19,15 +19,16 @@ pub(super) struct Queue {
 struct Line {
     /// The newest ticket.
     drawn: u64,
-    /// Up to which ticket everything is durable.
+    /// Highest ticket whose records are durable.
     durable: u64,
     waiting: Vec<(u64, Waker)>,
     stop: bool,
 }
 
-/// Comes back when what was appended is durable; made by [`Journal::append_shared`](super::Journal::append_shared).
+/// Future that resolves when the appended records are durable. Returned by
+/// [`Journal::append_shared`](super::Journal::append_shared).
 #[derive(Debug)]
-#[must_use = "the records are not durable before it comes back"]
+#[must_use = "the records are not durable until this future resolves"]
 pub struct Flushed {
     shared: Arc<Shared>,
     /// `None`: nothing to wait for.
@@ -39,7 +40,7 @@ impl Queue {
         self.line.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A ticket for what is in the stream now.
+    /// Issues a ticket covering the current contents of the stream.
     fn draw(&self) -> u64 {
         let mut line = self.lock();
         line.drawn += 1;
@@ -47,14 +48,14 @@ impl Queue {
         line.drawn
     }
 
-    /// Has the thread look at how things stand.
+    /// Wakes the flush thread to recheck its state.
     pub(super) fn call(&self) {
-        // Under the lock: or it could come between a look and the wait that follows it.
+        // Hold the lock, or the notification could be lost between the thread's check and its wait.
         let _line = self.lock();
         self.called.notify_one();
     }
 
-    /// Wakes who waits with a ticket up to `last`; not under the lock, since who is woken looks at once.
+    /// Wakes waiters with tickets up to `last`. Releases the lock first, since woken tasks poll immediately.
     fn call_up<'a>(&'a self, mut line: MutexGuard<'a, Line>, last: u64) -> MutexGuard<'a, Line> {
         let (done, waiting): (Vec<_>, Vec<_>) =
             std::mem::take(&mut line.waiting).into_iter().partition(|(ticket, _)| *ticket <= last);
@@ -67,7 +68,7 @@ impl Queue {
         self.lock()
     }
 
-    /// Ends the thread once nobody waits any more.
+    /// Stops the thread once there are no waiters.
     pub(super) fn stop(&self) {
         self.lock().stop = true;
         self.called.notify_one();
@@ -75,7 +76,7 @@ impl Queue {
 }
 
 impl Shared {
-    /// Flushes for whoever waits, until the journal is closed. After a failed flush everybody is told at once.
+    /// Flushes for all waiters until the journal is closed. A failed flush wakes all of them immediately.
     pub(super) fn flush_for_all(&self) {
         let mut line = self.queue.lock();
         loop {
@@ -84,7 +85,7 @@ impl Shared {
                 line = self.queue.call_up(line, u64::MAX);
             } else if line.durable < drawn {
                 drop(line);
-                // A segment that was closed since is durable: closing it saw to that.
+                // Segments closed in the meantime were flushed on rotation.
                 let segment = Arc::clone(&self.lock().segment);
                 let flushed = self.sync_segment(&segment);
                 line = self.queue.lock();

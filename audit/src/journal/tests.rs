@@ -40,7 +40,7 @@ fn text(dir: &Path) -> Vec<u8> {
     all
 }
 
-/// Checks that the stream is one chain without a gap; gives the number of events that are no checkpoints.
+/// Checks that the stream is one chain without gaps. Returns the number of events, excluding checkpoints.
 fn whole(dir: &Path) -> u64 {
     let text = text(dir);
     let mut chain = Chain::start(&format!("{NODE}-0001"));
@@ -56,7 +56,7 @@ fn whole(dir: &Path) -> u64 {
 }
 
 #[test]
-fn a_stream_goes_on_after_a_clean_stop() {
+fn continues_stream_after_clean_shutdown() {
     let dir = TempDir::new().unwrap();
     let journal = open(&dir.path().join("audit"));
     assert_eq!(journal.head().0, 0);
@@ -68,7 +68,7 @@ fn a_stream_goes_on_after_a_clean_stop() {
     assert_eq!(fs::metadata(&audit).unwrap().permissions().mode() & 0o777, 0o700);
     let path = &segments(&audit)[0];
     assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600);
-    assert!(!fs::read(path).unwrap().contains(&0), "the file is cut to its length");
+    assert!(!fs::read(path).unwrap().contains(&0), "zero padding is truncated");
     let journal = open(&audit);
     assert_eq!((journal.head(), journal.cut()), (head, None));
     append(&journal, 2);
@@ -76,7 +76,7 @@ fn a_stream_goes_on_after_a_clean_stop() {
 }
 
 #[test]
-fn one_process_at_a_time() {
+fn rejects_second_writer() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     assert!(matches!(open_with(dir.path(), 1 << 20, Durability::Fsync), Err(JournalError::InUse(_))));
@@ -85,7 +85,7 @@ fn one_process_at_a_time() {
 }
 
 #[test]
-fn segments_follow_each_other() {
+fn rotates_segments() {
     let dir = TempDir::new().unwrap();
     let journal = open_with(dir.path(), 8 << 10, Durability::Fsync).unwrap();
     (0..100).for_each(|_| append(&journal, 1));
@@ -98,13 +98,13 @@ fn segments_follow_each_other() {
     assert_eq!(whole(dir.path()), 100);
     let journal = open_with(dir.path(), 8 << 10, Durability::Kernel).unwrap();
     (0..100).for_each(|_| append(&journal, 1));
-    append(&journal, 100); // more than a segment: goes alone
+    append(&journal, 100); // larger than a segment, so it gets its own
     drop(journal);
     assert_eq!(whole(dir.path()), 300);
 }
 
 #[test]
-fn threads_make_one_chain() {
+fn concurrent_appends_form_one_chain() {
     let dir = TempDir::new().unwrap();
     let journal = open_with(dir.path(), 256 << 10, Durability::Fsync).unwrap();
     std::thread::scope(|scope| {
@@ -124,7 +124,7 @@ fn threads_make_one_chain() {
 }
 
 #[test]
-fn a_torn_last_write_is_cut_wherever_it_tore() {
+fn truncates_torn_write_at_any_offset() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     append(&journal, 2);
@@ -138,7 +138,7 @@ fn a_torn_last_write_is_cut_wherever_it_tore() {
     let bytes = fs::read(&path).unwrap();
     let first_line = before + bytes[before..].iter().position(|&b| b == b'\n').unwrap() + 1;
     for cut in before..bytes.len() {
-        // With zeros behind it, as far as the segment was filled, and without.
+        // Test both with and without trailing zero padding.
         let zeros = if cut % 2 == 0 { 0 } else { 5_000 };
         let crashed = TempDir::new().unwrap();
         let copy = crashed.path().join(path.file_name().unwrap());
@@ -160,7 +160,7 @@ fn a_torn_last_write_is_cut_wherever_it_tore() {
 }
 
 #[test]
-fn what_stands_behind_a_hole_is_kept_aside() {
+fn saves_copy_of_lines_after_hole() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     append(&journal, 9);
@@ -177,7 +177,7 @@ fn what_stands_behind_a_hole_is_kept_aside() {
 }
 
 #[test]
-fn a_changed_record_stops_the_start() {
+fn modified_record_fails_open() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     append(&journal, 3);
@@ -195,11 +195,11 @@ fn a_changed_record_stops_the_start() {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_and_heals() {
+fn recovers_from_full_disk_without_loss() {
     let dir = TempDir::new().unwrap();
     let journal = open_with(dir.path(), 1 << 20, Durability::Kernel).unwrap();
     append(&journal, 5);
-    // Wherever the space ends, also within a record.
+    // Run out of space at many offsets, including mid-record.
     let rooms = (0..1_500).step_by(13);
     for room in rooms.clone() {
         let seq = journal.head().0;
@@ -218,7 +218,7 @@ fn a_full_disk_loses_nothing_and_heals() {
         let state = journal.shared.lock();
         let state = journal.shared.filled.wait_while(state, |state| state.filling).unwrap();
         let bytes = fs::read(&state.segment.path).unwrap();
-        assert!(bytes[end as usize..].iter().all(|&b| b == 0), "nothing half-written stays");
+        assert!(bytes[end as usize..].iter().all(|&b| b == 0), "no partial record remains");
         drop(state);
         journal.shared.disk.faults.file_bytes_max.store(u64::MAX, Ordering::SeqCst);
         journal.append(&mut batch).unwrap();
@@ -228,7 +228,7 @@ fn a_full_disk_loses_nothing_and_heals() {
 }
 
 #[test]
-fn a_failed_flush_is_final() {
+fn failed_flush_poisons_journal() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     append(&journal, 1);
@@ -241,7 +241,7 @@ fn a_failed_flush_is_final() {
     assert!(matches!(journal.sync(), Err(JournalError::Fatal(_))));
 }
 
-/// Waits on this thread.
+/// Blocks on the future.
 fn wait(flushed: Flushed) -> Result<(), JournalError> {
     struct Unpark(std::thread::Thread);
     impl std::task::Wake for Unpark {
@@ -268,9 +268,9 @@ fn append_shared(journal: &Journal, events: u64) -> Flushed {
 }
 
 #[test]
-fn many_share_a_flush_and_each_is_told() {
+fn shared_flush_wakes_all_waiters() {
     let dir = TempDir::new().unwrap();
-    // Small segments: some are closed while somebody waits for them.
+    // Small segments, so that some are rotated while a flush is pending.
     let journal = open_with(dir.path(), 16 << 10, Durability::Fsync).unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -278,7 +278,7 @@ fn many_share_a_flush_and_each_is_told() {
         }
         scope.spawn(|| (0..50).for_each(|_| append(&journal, 1)));
     });
-    // Who does not wait does not keep it from ending either.
+    // A dropped future must not block shutdown.
     drop(append_shared(&journal, 1));
     drop(journal);
     assert!(segments(dir.path()).len() > 2);
@@ -286,7 +286,7 @@ fn many_share_a_flush_and_each_is_told() {
 }
 
 #[test]
-fn a_failed_flush_is_told_to_all_who_share_it() {
+fn failed_shared_flush_is_reported_to_all_waiters() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     wait(append_shared(&journal, 1)).unwrap();
@@ -308,7 +308,7 @@ fn a_failed_flush_is_told_to_all_who_share_it() {
 }
 
 #[test]
-fn without_fsync_nobody_waits_for_the_disk() {
+fn kernel_durability_does_not_flush() {
     let dir = TempDir::new().unwrap();
     let journal = open_with(dir.path(), SEGMENT_BYTES, Durability::Kernel).unwrap();
     journal.shared.disk.faults.flush_fails.store(true, Ordering::SeqCst);
@@ -316,7 +316,7 @@ fn without_fsync_nobody_waits_for_the_disk() {
 }
 
 #[test]
-fn the_last_index_is_found_again() {
+fn recovers_last_index() {
     let dir = TempDir::new().unwrap();
     let journal = open_with(dir.path(), 4 << 10, Durability::Fsync).unwrap();
     let mut batch = journal.batch();
@@ -333,7 +333,7 @@ fn the_last_index_is_found_again() {
 }
 
 #[test]
-fn a_batch_of_the_log_that_may_be_torn_is_told() {
+fn reports_possibly_torn_replicated_batch() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     append(&journal, 1);
@@ -356,12 +356,12 @@ fn a_batch_of_the_log_that_may_be_torn_is_told() {
     assert_eq!(journal.last_index(), 7);
     append(&journal, 1);
     drop(journal);
-    assert!(open(dir.path()).unfinished().is_empty(), "what follows was written after all of it");
+    assert!(open(dir.path()).unfinished().is_empty(), "a later record proves the batch was complete");
     assert_eq!(crate::id_of(b"{}"), None);
 }
 
 #[test]
-fn checkpoints_come_by_number_and_by_time() {
+fn checkpoints_by_count_and_by_time() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     append(&journal, 2_500);
@@ -372,7 +372,7 @@ fn checkpoints_come_by_number_and_by_time() {
     journal.checkpoint(now.plus_seconds(10)).unwrap();
     assert_eq!(journal.head().0, 2_503);
     journal.checkpoint(now.plus_seconds(1_000)).unwrap();
-    assert_eq!(journal.head().0, 2_503, "without activity there is nothing to say");
+    assert_eq!(journal.head().0, 2_503, "no checkpoint without new events");
     drop(journal);
     let journal = open(dir.path());
     append(&journal, 1);
@@ -384,7 +384,7 @@ fn checkpoints_come_by_number_and_by_time() {
 }
 
 #[test]
-fn any_record_of_a_long_segment_is_found() {
+fn finds_any_record_in_long_segment() {
     let dir = TempDir::new().unwrap();
     append(&open(dir.path()), 6000);
     let segment = segments(dir.path()).remove(0);
@@ -400,7 +400,7 @@ fn any_record_of_a_long_segment_is_found() {
     assert_eq!(found(0), None);
     assert_eq!(found(hashes.len() as u64 + 1), None);
 
-    // The line in the middle is no record any more: it is not found, and the others are.
+    // Corrupt the middle line: it is no longer found, but the others are.
     let middle = bytes.len() / 2;
     let damaged = bytes[..middle].iter().filter(|&&b| b == b'\n').count();
     bytes[middle] = 0x01;

@@ -1,4 +1,4 @@
-//! Members that few records have, and those that are objects. All in their sorted order.
+//! Renders rare and nested record members, each in sorted order.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -18,7 +18,7 @@ pub(super) fn of<'e, 'a>(event: &'e Event<'a>) -> &'e Details<'a> {
     event.details.as_deref().unwrap_or(&NONE)
 }
 
-/// `lead`, then an object of what `members` writes, each with a comma before it.
+/// Writes `prefix`, then an object. `members` must write a comma before each member.
 pub(super) fn object(out: &mut Vec<u8>, lead: &str, members: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(lead.as_bytes());
     let start = out.len();
@@ -30,7 +30,7 @@ pub(super) fn object(out: &mut Vec<u8>, lead: &str, members: impl FnOnce(&mut Ve
     out.push(b'}');
 }
 
-/// `lead`, then the items; nothing if there are none.
+/// Writes `prefix`, then the items as an array. Writes nothing if there are none.
 fn list<T>(out: &mut Vec<u8>, lead: &str, items: &[T], item: impl Fn(&mut Vec<u8>, &str, &T)) {
     for (at, one) in items.iter().enumerate() {
         out.extend_from_slice(if at == 0 { lead.as_bytes() } else { b"," });

@@ -14,7 +14,7 @@ use super::*;
 use crate::chain::Chain;
 use crate::checkpoint::AuditKey;
 
-/// What an event for a KV read with everything on looks like.
+/// A typical event for a KV read.
 pub(crate) fn read_event(n: u64) -> Event<'static> {
     Event {
         tenant_id: Some("default".into()),
@@ -47,7 +47,7 @@ pub(crate) fn signer() -> crate::chain::Signer {
     }
 }
 
-/// RFC 8785 for what serde_json reads, written without regard to the code under test.
+/// Independent implementation of RFC 8785 for a `serde_json` value.
 fn canonical(value: &Value) -> String {
     match value {
         Value::Object(members) => {
@@ -72,7 +72,7 @@ fn lines_of(pieces: &Pieces) -> Vec<u8> {
 }
 
 #[test]
-fn a_read_is_recorded_like_this() {
+fn renders_read_record() {
     let mut pieces = Pieces::default();
     pieces.push(&read_event(7), Some("n1"), None);
     let line = String::from_utf8(lines_of(&pieces)).unwrap();
@@ -92,7 +92,7 @@ fn a_read_is_recorded_like_this() {
 }
 
 #[test]
-fn an_intent_finds_its_place_later() {
+fn intent_gets_log_position_when_pushed() {
     let place = LogPlace { term: 3, index: 41 };
     let event = Event { version_status: Some("CURRENT"), ..read_event(7) };
     let mut direct = Pieces::default();
@@ -119,14 +119,14 @@ fn an_intent_finds_its_place_later() {
 }
 
 #[test]
-fn long_texts_are_cut_at_a_character() {
+fn truncates_long_strings_at_char_boundary() {
     let mut out = Vec::new();
     text(&mut out, "", &"€".repeat(100));
     assert_eq!(out.len(), 2 + 85 * 3);
     assert!(str::from_utf8(&out).is_ok());
 }
 
-/// Everything that an event can have; what is optional in the objects only if `whole`.
+/// An event with every member set. Optional members of nested objects are set only if `whole`.
 fn full(word: &str, n: u64, whole: bool) -> Event<'static> {
     let text = || Cow::Owned(word.to_owned());
     let maybe = || whole.then(text);
@@ -200,7 +200,7 @@ fn full(word: &str, n: u64, whole: bool) -> Event<'static> {
 }
 
 #[test]
-fn a_record_can_have_all_members_of_its_schema() {
+fn renders_all_schema_members() {
     let mut pieces = Pieces::default();
     pieces.push(&full("x", 7, true), Some("n1"), Some(b"{}"));
     let value: Value = serde_json::from_slice(lines_of(&pieces).trim_ascii_end()).unwrap();
@@ -267,7 +267,7 @@ fn any_usual_event() -> impl Strategy<Value = Event<'static>> {
 }
 
 #[test]
-fn a_command_carries_its_intents_one_a_line() {
+fn intents_are_newline_separated() {
     let lines = Event { alias: Some("one\ntwo\r\n".into()), ..read_event(1) };
     let made = [intent(&read_event(0)), intent(&lines), intent(&read_event(2))];
     assert_eq!(intents(&made[1]).collect::<Vec<_>>(), [&made[1]]);
@@ -299,7 +299,7 @@ proptest! {
     }
 
     #[test]
-    fn an_intent_is_the_event_without_its_place(event in any_event(), term in 0..9u64, index in 0..99u64) {
+    fn pushed_intent_equals_directly_rendered_event(event in any_event(), term in 0..9u64, index in 0..99u64) {
         let place = LogPlace { term, index };
         let mut direct = Pieces::default();
         direct.push(&Event { replicated: Some(place), ..event.clone() }, Some("n1"), None);

@@ -9,10 +9,11 @@ use crate::{AuditKey, Durability, Journal, Options};
 
 const START: Timestamp = Timestamp(1_700_000_000_000_000_000);
 
-/// Whether the record of this second fits.
+/// Whether the record written at this second should match.
 type Fits = fn(i64) -> bool;
 
-/// Writes a record every second, by turns about `a` and `b`, of token 7 and of nobody; every tenth was refused.
+/// Writes one record per second, alternating between resources `a` and `b`. Every third has token 7 and every tenth is
+/// a denial.
 fn write(dir: &Path, node: u8, seconds: std::ops::Range<i64>) {
     let key = AuditKey::from_seed(&Secret::new([1; 32])).unwrap();
     let options = Options { segment_bytes: 1 << 20, durability: Durability::Kernel, key };
@@ -36,7 +37,7 @@ fn write(dir: &Path, node: u8, seconds: std::ops::Range<i64>) {
     journal.last_checkpoint(START).unwrap();
 }
 
-/// The seconds of the records that fit, and what was said meanwhile of damage.
+/// Returns the seconds of the matching records and the damage reported.
 fn found(paths: &[PathBuf], filter: Filter) -> (Vec<i64>, Vec<(PathBuf, u64)>) {
     let (mut seconds, mut damaged) = (Vec::new(), Vec::new());
     let mut search = Search::begin(paths, filter).unwrap();
@@ -57,7 +58,7 @@ fn text(values: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn each_condition_excludes_what_it_should() {
+fn applies_each_filter() {
     let dir = TempDir::new().unwrap();
     write(dir.path(), 1, 0..6000);
     let paths = [dir.path().to_path_buf()];
@@ -82,7 +83,7 @@ fn each_condition_excludes_what_it_should() {
 }
 
 #[test]
-fn records_of_several_nodes_come_in_the_order_of_time_and_copies_once() {
+fn merges_nodes_in_time_order_and_skips_copies() {
     let place = TempDir::new().unwrap();
     let [one, two, copy] = ["one", "two", "copy"].map(|name| place.path().join(name));
     write(&one, 1, 0..300);
@@ -97,7 +98,7 @@ fn records_of_several_nodes_come_in_the_order_of_time_and_copies_once() {
 }
 
 #[test]
-fn damage_is_named_and_does_not_end_the_search() {
+fn reports_damage_and_continues() {
     let dir = TempDir::new().unwrap();
     write(dir.path(), 1, 0..100);
     let paths = [dir.path().to_path_buf()];
@@ -112,7 +113,7 @@ fn damage_is_named_and_does_not_end_the_search() {
     assert_eq!(seconds, (0..50).chain(51..100).collect::<Vec<_>>());
     assert_eq!(damaged, [(file.clone(), start as u64)]);
 
-    // What a node is writing at this moment is none: half a line, and zeros behind it.
+    // A write in progress (a partial line followed by zeros) is not damage.
     let mut growing = lines.into_bytes();
     growing.extend_from_slice(b"{\"action\":\"re");
     growing.resize(growing.len() + 4096, 0);
@@ -121,7 +122,7 @@ fn damage_is_named_and_does_not_end_the_search() {
 }
 
 #[test]
-fn records_that_are_written_during_a_search_are_no_damage() {
+fn concurrent_writes_are_not_reported_as_damage() {
     let dir = TempDir::new().unwrap();
     write(dir.path(), 1, 0..1200);
     let files = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path());

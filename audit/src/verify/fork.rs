@@ -1,4 +1,4 @@
-//! Whether files of one stream in two folders tell the same story.
+//! Detects forks between two copies of a stream.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use super::trail::Trail;
 use crate::line;
 use crate::reader::{Reader, Token};
 
-/// The first record that both trails have and do not agree on, with its file in the second.
+/// Returns the first record on which the two trails disagree, with its file in the second trail.
 pub(super) fn between(one: &Trail, other: &Trail) -> io::Result<Option<(u64, PathBuf)>> {
     let (mut one, mut other) = (Walk::along(one), Walk::along(other));
     let (mut left, mut right) = (one.step()?, other.step()?);
@@ -26,7 +26,7 @@ pub(super) fn between(one: &Trail, other: &Trail) -> io::Result<Option<(u64, Pat
     Ok(None)
 }
 
-/// The records of a trail, one after the other; what cannot be read is passed over, since it is found elsewhere.
+/// Iterates over a trail's records. Unreadable lines are skipped, since `StreamCheck` reports them.
 struct Walk<'a> {
     segments: Iter<'a, (u64, PathBuf)>,
     reader: Option<Reader>,

@@ -1,4 +1,4 @@
-//! Following one stream from segment to segment.
+//! Verifies one stream, segment by segment.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -11,28 +11,28 @@ use crate::checkpoint::{CHECKPOINT_EVENTS, Merkle, Signed};
 use crate::line::{self, Line};
 use crate::reader::{Reader, Token};
 
-/// How many hashes are remembered to tell a copied record from a forged one.
+/// Number of recent hashes retained to distinguish a duplicated record from a forged one.
 const RECENT: usize = 4096;
 
-/// A stream on its way through the checks.
+/// Verification state of one stream.
 pub(super) struct StreamCheck<'a> {
     expected: &'a Expected,
     report: StreamReport,
-    /// Hash of the last record, if there is one to follow.
+    /// Hash that the next record must link to, if known.
     hash: Option<[u8; 32]>,
-    /// The events since the last checkpoint; `None` where the beginning of that stretch was not seen.
+    /// The events since the last checkpoint, or `None` if some of them were not seen.
     tree: Option<Merkle>,
     /// Hash of the last checkpoint's record, `None` if it is not known.
     checkpoint: Option<[u8; 32]>,
-    /// The stretch without a checkpoint has been reported.
+    /// The current missing checkpoint has already been reported.
     overdue: bool,
     recent: Vec<(u64, [u8; 32])>,
-    /// The file that is being looked at.
+    /// The file being checked.
     file: Option<PathBuf>,
 }
 
 impl<'a> StreamCheck<'a> {
-    /// `whole`: the stream must begin with its first record.
+    /// If `from_start`, the stream must begin with its first record.
     pub(super) fn new(stream: &str, folder: &Path, whole: bool, expected: &'a Expected) -> Self {
         Self {
             expected,
@@ -57,13 +57,13 @@ impl<'a> StreamCheck<'a> {
         }
     }
 
-    /// Checks one segment; only the `newest` may end unfinished.
+    /// Checks one segment. Only the `newest` may end with an incomplete line.
     pub(super) fn segment(&mut self, reader: &mut Reader<impl Read>, path: &Path, newest: bool) -> io::Result<()> {
         self.file = Some(path.to_owned());
         let mut unfinished = false;
         while let Some((_, token)) = reader.token()? {
             if unfinished {
-                // Something stands behind it: not the end that a crash leaves.
+                // More data follows, so this is not a tail torn by a crash.
                 self.found(self.report.last + 1, FindingKind::NonCanonical);
                 unfinished = false;
             }
@@ -84,7 +84,7 @@ impl<'a> StreamCheck<'a> {
         Ok(())
     }
 
-    /// Another folder has another record at this place.
+    /// Reports that another directory has a different record at `seq`.
     pub(super) fn forked(&mut self, seq: u64, file: PathBuf) {
         self.file = Some(file);
         self.found(seq, FindingKind::Fork);
@@ -95,7 +95,7 @@ impl<'a> StreamCheck<'a> {
         self.report.last
     }
 
-    /// The findings, once all segments have been seen. `furthest`: it must reach the expected heads.
+    /// Returns the report after all segments are checked. If `furthest`, this copy must reach the expected heads.
     pub(super) fn finish(mut self, furthest: bool) -> StreamReport {
         for head in self.expected.heads.iter().filter(|_| furthest) {
             if head.stream == self.report.stream && head.seq > self.report.last {
@@ -106,13 +106,13 @@ impl<'a> StreamCheck<'a> {
         self.report
     }
 
-    /// The findings for a stream of which nothing is left.
+    /// Returns the report for a stream with no files.
     pub(super) fn missing(mut self) -> StreamReport {
         self.found(1, FindingKind::Gap);
         self.report
     }
 
-    /// A place where no record can be read. The next record will show whether one is missing.
+    /// Reports unreadable data. The next record shows whether one is missing.
     fn unreadable(&mut self) {
         self.found(self.report.last + 1, FindingKind::NonCanonical);
         self.tree = None;
@@ -132,7 +132,7 @@ impl<'a> StreamCheck<'a> {
             let known = self.recent[line.seq as usize % RECENT];
             let forged = known.0 == line.seq && known.1 != line.hash;
             self.found(line.seq, if forged { FindingKind::Fork } else { FindingKind::DuplicateSeq });
-            // The chain goes on from where it stood.
+            // Do not advance the chain.
             return;
         }
         if self.hash.is_some() && line.seq != self.report.last + 1 {
@@ -161,7 +161,7 @@ impl<'a> StreamCheck<'a> {
         self.hash = Some(line.hash);
     }
 
-    /// Takes up a stream at a segment's beginning. A segment follows a checkpoint, so it can be judged alone.
+    /// Starts checking at the beginning of a segment. Segments follow a checkpoint, so each can be verified on its own.
     fn begin(&mut self, line: &Line<'_>) {
         if self.hash.is_none() && line.seq == 1 {
             self.hash = Some(genesis(&self.report.stream));
@@ -190,7 +190,7 @@ impl<'a> StreamCheck<'a> {
                 }
                 let follows = match self.checkpoint {
                     Some(last) => says.prev_checkpoint == Some(last),
-                    // Only the first checkpoint of a stream that was seen from its beginning follows none.
+                    // If the stream was read from its start, this is its first checkpoint and must have no predecessor.
                     None => self.tree.is_none() || self.report.first != 1 || says.prev_checkpoint.is_none(),
                 };
                 if !follows {
@@ -204,7 +204,7 @@ impl<'a> StreamCheck<'a> {
         self.overdue = false;
     }
 
-    /// Whether a key is among the expected ones, and the one that others know for this stream.
+    /// Whether `key` is an expected key and matches the key in this stream's expected heads.
     fn may_sign(&self, key: &[u8; 32]) -> bool {
         let Expected { keys, heads, .. } = self.expected;
         let known = heads.iter().filter(|head| head.stream == self.report.stream).filter_map(|head| head.key.as_ref());

@@ -15,7 +15,7 @@ fn key(n: u8) -> AuditKey {
     AuditKey::from_seed(&Secret::new([n; 32])).unwrap()
 }
 
-/// Writes a stream of `events` and gives its lines and head.
+/// Writes a stream of `events` and returns its lines and head.
 fn written(dir: &Path, segment_bytes: u64, events: u64, n: u8) -> (Vec<u8>, Head) {
     let options = Options { segment_bytes, durability: Durability::Kernel, key: key(n) };
     let journal = Journal::open(dir, Id([0x11; 16]), 1, options).unwrap();
@@ -57,7 +57,7 @@ fn keys(n: u8) -> Expected {
 }
 
 #[test]
-fn a_whole_stream_is_found_whole() {
+fn accepts_intact_stream() {
     let dir = TempDir::new().unwrap();
     let (text, head) = written(dir.path(), 64 << 10, 1_500, 1);
     assert!(files(dir.path()).len() > 5);
@@ -76,7 +76,7 @@ fn a_whole_stream_is_found_whole() {
 }
 
 #[test]
-fn every_changed_byte_is_found() {
+fn detects_any_modified_byte() {
     let dir = TempDir::new().unwrap();
     let (text, head) = written(dir.path(), 1 << 20, 3, 1);
     for at in 0..text.len() {
@@ -87,7 +87,7 @@ fn every_changed_byte_is_found() {
             let mut edited = text.clone();
             edited[at] = to;
             let report = check(&edited, &Expected { heads: vec![head.clone()], ..keys(1) });
-            // Without its newline, the last record is as a crash leaves it.
+            // Without its newline, the last record looks like a torn write.
             let torn = at == text.len() - 1 && report.streams[0].torn_tail;
             assert!(!report.ok || torn, "byte {at} to {to}: {report:?}");
         }
@@ -95,7 +95,7 @@ fn every_changed_byte_is_found() {
 }
 
 #[test]
-fn lines_out_of_place_are_found() {
+fn detects_missing_repeated_and_reordered_lines() {
     use FindingKind::*;
     let dir = TempDir::new().unwrap();
     let (text, _) = written(dir.path(), 1 << 20, 6, 1);
@@ -109,7 +109,7 @@ fn lines_out_of_place_are_found() {
     assert_eq!(kinds(&pick(&[1, 2, 3, 4, 5, 6]), &keys(1)), BTreeSet::from([Gap]));
     assert_eq!(kinds(b"", &Expected { stream: Some(STREAM.into()), ..keys(1) }), BTreeSet::new());
 
-    // Another history of the same stream, well formed in itself.
+    // A different but self-consistent history of the same stream.
     let other = TempDir::new().unwrap();
     let (forged, _) = written(other.path(), 1 << 20, 6, 2);
     let forged: Vec<&[u8]> = forged.split_inclusive(|&b| b == b'\n').collect();
@@ -122,7 +122,7 @@ fn lines_out_of_place_are_found() {
 }
 
 #[test]
-fn a_cut_tail_is_found_by_who_remembers_the_head() {
+fn expected_head_detects_truncation() {
     let dir = TempDir::new().unwrap();
     let (text, head) = written(dir.path(), 1 << 20, 6, 1);
     let end = text[..text.len() - 1].iter().rposition(|&b| b == b'\n').unwrap() + 1;
@@ -136,25 +136,25 @@ fn a_cut_tail_is_found_by_who_remembers_the_head() {
 }
 
 #[test]
-fn what_a_crash_leaves_is_no_tampering() {
+fn torn_tail_is_not_tampering() {
     let dir = TempDir::new().unwrap();
     let (text, _) = written(dir.path(), 1 << 20, 3, 1);
     let zeros = check(&[&text[..], &[0; 9_000]].concat(), &keys(1));
     assert!(zeros.ok && !zeros.streams[0].torn_tail);
     let torn = check(&[&text[..text.len() - 9], &[0; 9_000]].concat(), &keys(1));
     assert!(torn.ok && torn.streams[0].torn_tail);
-    // But not in front of other records.
+    // Zeros followed by more records are an error.
     let mut hole = text.clone();
     hole[700..1_200].fill(0);
     assert!(!check(&hole, &keys(1)).ok);
 }
 
 #[test]
-fn checkpoints_must_come_and_fit() {
+fn detects_missing_checkpoint() {
     let dir = TempDir::new().unwrap();
     let (text, _) = written(dir.path(), 8 << 20, 1_200, 1);
     let lines: Vec<&[u8]> = text.split_inclusive(|&b| b == b'\n').collect();
-    // Linked anew without its checkpoint: a forger who holds no key.
+    // An attacker without the key relinks the chain without its checkpoint.
     let mut chain = crate::chain::Chain::start(STREAM);
     let mut forged = Vec::new();
     for (n, line) in lines.iter().filter(|line| !line.windows(16).any(|w| w == b"AUDIT_CHECKPOINT")).enumerate() {
@@ -175,7 +175,7 @@ fn checkpoints_must_come_and_fit() {
 }
 
 #[test]
-fn a_fork_between_folders_is_found_where_it_begins() {
+fn reports_first_record_of_fork() {
     let place = TempDir::new().unwrap();
     let [one, copy, other] = ["a", "b", "c"].map(|name| place.path().join(name));
     fs::create_dir(&copy).unwrap();
@@ -187,7 +187,7 @@ fn a_fork_between_folders_is_found_where_it_begins() {
     let report = verify(&both(&copy), &keys(1)).unwrap();
     assert!(report.ok && report.streams.len() == 2, "a copy contradicts nothing: {report:?}");
 
-    // Both go on from the same record, each in its own way.
+    // Both copies continue from the same record with different events.
     for (folder, n) in [(&one, 1), (&copy, 7)] {
         let options = Options { segment_bytes: 4 << 10, durability: Durability::Kernel, key: key(1) };
         let journal = Journal::open(folder, Id([0x11; 16]), 1, options).unwrap();
@@ -236,19 +236,19 @@ fn closed_segments_may_be_moved_to_an_archive() {
         assert!(report.ok && report.streams.len() == 1, "{report:?}");
         assert_eq!((report.streams[0].first, &report.streams[0].folder), (1, &live));
     }
-    // An older copy beside: the furthest has to reach the head. What the archive lacks is still found.
+    // With an older copy, only the longest must reach the head. Records missing from the archive are still detected.
     let report = check(&[&archive, &copy]);
     assert!(report.ok && report.streams.len() == 2, "{report:?}");
     assert_eq!(kinds(&check(&[&archive])), [FindingKind::Gap]);
     assert_eq!(kinds(&check(&[&live])), [FindingKind::Gap]);
     let report = check(&[&live, &copy]);
-    assert!(report.ok, "what came before is in the copy: {report:?}");
+    assert!(report.ok, "the earlier records are in the copy: {report:?}");
     let moved = files(&archive).pop().unwrap();
     fs::rename(&moved, place.path().join("lost")).unwrap();
     assert_eq!(kinds(&check(&[&archive, &live])), [FindingKind::Gap]);
     fs::rename(place.path().join("lost"), &moved).unwrap();
 
-    // Another history in the place of the newest segments.
+    // Replace the newest segments with a different history.
     let other = place.path().join("other");
     written(&other, 4 << 10, 60, 2);
     for path in &files(&other)[..2] {
@@ -259,7 +259,7 @@ fn closed_segments_may_be_moved_to_an_archive() {
 }
 
 #[test]
-fn a_head_is_what_the_node_signed() {
+fn signed_head_round_trips_and_pins_key() {
     let dir = TempDir::new().unwrap();
     let options = |n| Options { segment_bytes: 4 << 10, durability: Durability::Kernel, key: key(n) };
     let journal = Journal::open(dir.path(), Id([0x11; 16]), 1, options(1)).unwrap();
@@ -285,14 +285,14 @@ fn a_head_is_what_the_node_signed() {
 
     journal.last_checkpoint(read_event(0).ts).unwrap();
     journal.last_checkpoint(read_event(0).ts).unwrap();
-    assert_eq!(journal.head().0, head.seq + 1, "one checkpoint, and no second over nothing");
+    assert_eq!(journal.head().0, head.seq + 1, "the second call has nothing to checkpoint");
     let again = journal.signed_head().unwrap().unwrap();
     drop(journal);
     let remembers = |head: &SignedHead| Expected { heads: vec![head.clone().into()], ..Expected::default() };
     let folder = [dir.path().to_owned()];
     assert!(verify(&folder, &remembers(&head)).unwrap().ok);
     assert!(verify(&folder, &remembers(&again)).unwrap().ok);
-    // Whoever remembers the head also knows who signs the stream.
+    // An expected head also pins the stream's signing key.
     let report = verify(&folder, &remembers(&SignedHead { key: key(2).public(), ..head })).unwrap();
     assert!(report.streams[0].errors.iter().all(|found| found.kind == FindingKind::UnknownKey) && !report.ok);
 }

@@ -1,4 +1,4 @@
-//! Which files belong together.
+//! Groups segment files by stream and directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,24 +8,24 @@ use std::path::{Path, PathBuf};
 use crate::line;
 use crate::reader::{Reader, Token};
 
-/// The segments of one stream in one folder, in order.
+/// The segments of one stream in one directory, in order.
 #[derive(Debug)]
 pub(crate) struct Trail {
     pub(crate) stream: String,
     pub(crate) folder: PathBuf,
-    /// The folder was given, not single files: the stream must begin with its first record.
+    /// A directory was given rather than single files, so the stream must begin with its first record.
     pub(crate) whole: bool,
-    /// Each with the `seq` that it claims to begin with.
+    /// Each segment's declared first `seq` and its path.
     pub(crate) segments: Vec<(u64, PathBuf)>,
 }
 
 impl Trail {
-    /// The `seq` that it claims to begin with.
+    /// The trail's declared first `seq`.
     fn first(&self) -> u64 {
         self.segments.first().map_or(0, |(first, _)| *first)
     }
 
-    /// `seq` of the last record that can be read; where none can, what the last segment claims to begin with.
+    /// `seq` of the last readable record, or the last segment's declared first `seq` if it has none.
     fn last(&self) -> io::Result<u64> {
         let Some((mut last, path)) = self.segments.last().cloned() else { return Ok(0) };
         let mut reader = Reader::open(&path)?;
@@ -40,8 +40,8 @@ impl Trail {
     }
 }
 
-/// Joins the trails of one stream that follow each other, as closed segments do that were moved to an archive, and what came
-/// after them. Trails that overlap are copies, and stay apart.
+/// Joins consecutive trails of one stream, such as archived segments and the live ones after them. Overlapping trails
+/// are copies and stay separate.
 pub(crate) fn joined(mut copies: Vec<Trail>) -> io::Result<Vec<Trail>> {
     if copies.len() < 2 {
         return Ok(copies);
@@ -60,7 +60,8 @@ pub(crate) fn joined(mut copies: Vec<Trail>) -> io::Result<Vec<Trail>> {
             None => out.push((last, trail)),
         }
     }
-    // What came before such a copy begins is in another one, which must agree with it where both go on.
+    // If a copy starts inside another one, that one holds the earlier records, and the two must agree where they
+    // overlap.
     let ranges: Vec<(u64, u64)> = out.iter().map(|(last, trail)| (trail.first(), *last)).collect();
     for (_, trail) in &mut out {
         let first = trail.first();
@@ -69,7 +70,7 @@ pub(crate) fn joined(mut copies: Vec<Trail>) -> io::Result<Vec<Trail>> {
     Ok(out.into_iter().map(|(_, trail)| trail).collect())
 }
 
-/// Sorts files into trails, by stream.
+/// Groups files into trails, sorted by stream.
 pub(crate) fn trails(paths: &[PathBuf]) -> io::Result<Vec<Trail>> {
     let mut files = BTreeSet::new();
     for path in paths {
@@ -93,7 +94,7 @@ pub(crate) fn trails(paths: &[PathBuf]) -> io::Result<Vec<Trail>> {
     Ok(trails.into_values().collect())
 }
 
-/// A segment file and what it claims to begin with.
+/// A segment file with its declared stream and first `seq`.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Segment {
     stream: String,
@@ -101,7 +102,7 @@ struct Segment {
     path: PathBuf,
 }
 
-/// Asks the first record, or if it cannot be read the file's name, where a segment belongs.
+/// Identifies a segment from its first record, or from its file name if that record is unreadable.
 fn beginning(path: PathBuf) -> io::Result<Segment> {
     let mut reader = Reader::open(&path)?;
     if let Some((_, Token::Line(bytes))) = reader.token()?

@@ -1,4 +1,4 @@
-//! Rows: sealed under the active epoch, bound to every column that stands beside the body.
+//! Row encryption under the active epoch, with all other columns as associated data.
 //!
 //! Body: suite (1), kind (1), epoch (4, big-endian), salt (32), ciphertext, tag (16).
 
@@ -14,7 +14,7 @@ const ROW: u8 = 0x01;
 
 const LABEL: &str = "row";
 
-/// The columns of a row that stand in clear, and where.
+/// A row's table and unencrypted columns.
 struct Columns<'a> {
     table: Table,
     key: &'a [u8],
@@ -25,7 +25,7 @@ struct Columns<'a> {
 }
 
 impl Keyring {
-    /// Seals the body of a row. The result opens only with exactly these columns in exactly this table.
+    /// Encrypts a row's body. The result decrypts only with the same table and columns.
     #[expect(clippy::too_many_arguments, reason = "these are the columns of a row, each bound into the seal")]
     pub fn seal_row(
         &self,
@@ -49,11 +49,11 @@ impl Keyring {
         out
     }
 
-    /// Opens a row that stands in `table`. Never panics, whatever the bytes.
+    /// Decrypts a row of `table`. Never panics on any input.
     ///
     /// # Errors
-    /// [`CryptoError::Integrity`] if any column or the body is not what was sealed; [`CryptoError::Malformed`],
-    /// [`CryptoError::UnknownSuite`], [`CryptoError::UnknownEpoch`] or [`CryptoError::DestroyedEpoch`] as they say.
+    /// [`CryptoError::Integrity`] if any column or the body was modified; otherwise [`CryptoError::Malformed`],
+    /// [`CryptoError::UnknownSuite`], [`CryptoError::UnknownEpoch`] or [`CryptoError::DestroyedEpoch`].
     pub fn open_row(&self, table: Table, row: &Row) -> Result<SecretBytes, CryptoError> {
         let rest = strip_header(&row.body, ROW)?;
         let (epoch, rest) = rest.split_first_chunk().ok_or(CryptoError::Malformed)?;
@@ -77,7 +77,7 @@ impl Keyring {
     }
 }
 
-/// The epoch that a row's body is sealed under; `None` if it is not a row's body. Needs no key and proves nothing.
+/// Returns the epoch in a row body's header, or `None` if it is not a row body. The value is not authenticated.
 pub fn row_epoch(body: &[u8]) -> Option<u32> {
     strip_header(body, ROW).ok()?.first_chunk().copied().map(u32::from_be_bytes)
 }

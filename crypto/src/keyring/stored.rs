@@ -1,7 +1,8 @@
-//! The keyring as bytes, sealed by the root key.
+//! The serialised keyring, encrypted with the root key.
 //!
-//! Inside, numbers big-endian: format (1), base, token and state key (32 each), count of reference keys (4) and these
-//! (32 each), count of epochs (4) and these: number (4), created (8), uses (8), key present (1), key (32 if present).
+//! Plaintext layout (big-endian): format (1); base, token and state keys (32 each); reference key count (4) and the
+//! keys (32 each); epoch count (4) and, per epoch, number (4), created (8), uses (8), key present (1), key (32 if
+//! present).
 
 use std::sync::atomic::Ordering;
 
@@ -15,23 +16,24 @@ use crate::{CryptoError, RootKey};
 const FORMAT: u8 = 1;
 
 impl Keyring {
-    /// The keyring sealed by `root`, bound to its data domain.
+    /// Encrypts the keyring with `root`, bound to its data domain.
     pub fn seal_to(&self, root: &RootKey, entropy: &dyn Entropy) -> Vec<u8> {
         Capsule::Keyring.seal(root.expose(), &self.domain.0, &[], self.to_bytes().expose(), entropy)
     }
 
-    /// Opens what [`Keyring::seal_to`] gave. Never panics, whatever the bytes.
+    /// Decrypts the output of [`Keyring::seal_to`]. Never panics on any input.
     ///
     /// # Errors
-    /// [`CryptoError::WrongKey`] if another root key sealed it, [`CryptoError::Integrity`] if it is damaged or of another
-    /// data domain, [`CryptoError::Malformed`] or [`CryptoError::UnknownSuite`] if it is no sealed keyring.
+    /// [`CryptoError::WrongKey`] if it was sealed with another root key, [`CryptoError::Integrity`] if it is corrupt or
+    /// from another data domain, [`CryptoError::Malformed`] or [`CryptoError::UnknownSuite`] if it is not a sealed
+    /// keyring.
     pub fn open_from(root: &RootKey, domain: Id, sealed: &[u8]) -> Result<Self, CryptoError> {
         let bytes = Capsule::Keyring.open::<0>(root.expose(), &domain.0, sealed)?;
         Self::from_bytes(domain, &mut Reader(bytes.expose()))
     }
 
     fn to_bytes(&self) -> SecretBytes {
-        // Sized in full at once: growing would leave copies of keys behind.
+        // Allocate the full size up front, since reallocation would leave copies of keys in memory.
         let (references, epochs) = (self.older_references.len() + 1, self.older.len() + 1);
         let mut out = Vec::with_capacity(1 + 3 * 32 + 8 + 32 * references + 53 * epochs);
         out.push(FORMAT);
@@ -77,7 +79,7 @@ fn write<K>(out: &mut Vec<u8>, epoch: &Epoch<K>, key: Option<&EpochKey>) {
     }
 }
 
-/// Takes fixed-size pieces off the front.
+/// Reads fixed-size fields from a byte slice.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -117,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_keyring_survives_storage() {
+    fn keyring_round_trips() {
         let entropy = SeededEntropy::new(3);
         let (domain, root) = (Id([7; 16]), RootKey::generate(&entropy));
         let mut ring = Keyring::generate(domain, Timestamp(1), &entropy);
@@ -145,7 +147,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rubbish_never_panics(bytes: Vec<u8>) {
+        fn arbitrary_input_never_panics(bytes: Vec<u8>) {
             drop(Keyring::from_bytes(Id::ZERO, &mut Reader(&bytes)));
             drop(Keyring::open_from(&RootKey::generate(&SeededEntropy::new(1)), Id::ZERO, &bytes));
         }

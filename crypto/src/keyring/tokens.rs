@@ -1,4 +1,4 @@
-//! Tokens that carry what is known of them: sealed under a key of their own, which no rotation of the epochs touches.
+//! Self-contained tokens, encrypted under a dedicated key that epoch rotation does not affect.
 //!
 //! Blob: suite (1), kind (1), salt (32), ciphertext, tag (16).
 
@@ -9,13 +9,13 @@ use crate::CryptoError;
 use crate::aead::{OnceKey, SALT, SUITE, TAG, strip_header};
 use crate::place::{Kind, Place};
 
-/// What is known of a token, under a key derived from the key of sealed tokens.
+/// A token's contents, under a key derived from the sealed-token key.
 const TOKEN: u8 = 0x04;
 
 const LABEL: &str = "sealed token";
 
 impl Keyring {
-    /// Seals what is known of a token. Only keyrings of this data domain open it.
+    /// Encrypts a token's contents. Only keyrings of this data domain can decrypt it.
     pub fn seal_token(&self, plaintext: &[u8], entropy: &dyn Entropy) -> Vec<u8> {
         let place = Place::new(self.domain, Kind::Token);
         let salt = self.hedge.hedge(entropy, LABEL, [place.as_bytes(), plaintext]);
@@ -26,11 +26,11 @@ impl Keyring {
         out
     }
 
-    /// Opens what [`Keyring::seal_token`] gave. Never panics, whatever the bytes.
+    /// Decrypts the output of [`Keyring::seal_token`]. Never panics on any input.
     ///
     /// # Errors
-    /// [`CryptoError::Integrity`] if it was not sealed by this keyring; [`CryptoError::Malformed`] or
-    /// [`CryptoError::UnknownSuite`] as they say.
+    /// [`CryptoError::Integrity`] if it was not sealed by this keyring; otherwise [`CryptoError::Malformed`] or
+    /// [`CryptoError::UnknownSuite`].
     pub fn open_token(&self, sealed: &[u8]) -> Result<SecretBytes, CryptoError> {
         let rest = strip_header(sealed, TOKEN)?;
         let (salt, sealed) = rest.split_first_chunk::<SALT>().ok_or(CryptoError::Malformed)?;
@@ -47,7 +47,7 @@ mod tests {
     use crate::RootKey;
 
     #[test]
-    fn a_sealed_token_outlives_epochs_and_opens_nowhere_else() {
+    fn sealed_token_survives_rotation_and_needs_same_keyring() {
         let entropy = SeededEntropy::new(5);
         let (domain, root) = (Id([7; 16]), RootKey::generate(&entropy));
         let mut ring = Keyring::generate(domain, Timestamp(0), &entropy);

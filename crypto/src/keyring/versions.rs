@@ -1,11 +1,11 @@
-//! Versions: a data key of their own for each, which seals the value once and is itself wrapped under an epoch.
+//! Envelope encryption of secret versions. Each version has a single-use data key, wrapped under an epoch.
 //!
 //! Payload: suite (1), kind (1), key commitment (32), ciphertext, tag (16).
 //! Wrapped: suite (1), kind of the wrapping key (1), epoch (4, big-endian), salt (32), wrapped key (32), tag (16).
 //!
-//! The payload knows nothing of the wrapping key, so rewrapping leaves it alone. The kind in the wrapped part says what
-//! the number after it names; wrapping keys of another kind (per tenant and shred period) get a kind of their own.
-//! GCM alone does not commit to its key, so the payload starts with a commitment to the data key.
+//! The payload does not depend on the wrapping key, so rewrapping leaves it unchanged. The kind byte of the wrapped
+//! part defines the meaning of the number after it; other wrapping keys (per tenant and shred period) get their own
+//! kind. GCM is not key-committing, so the payload starts with a commitment to the data key.
 
 use keyward_model::{Entropy, Id, Secret, SecretBytes, VersionBlob};
 use subtle::ConstantTimeEq;
@@ -19,7 +19,7 @@ use crate::place::{Kind, Place};
 /// A value under a data key.
 const PAYLOAD: u8 = 0x02;
 
-/// A data key under a key derived from the keyring's key of an epoch.
+/// A data key under a key derived from an epoch key.
 const BY_EPOCH: u8 = 0x03;
 
 const COMMITMENT: usize = 32;
@@ -39,12 +39,12 @@ impl Keyring {
         VersionBlob { wrapped, payload }
     }
 
-    /// Opens the value of `version` of `secret`. Never panics, whatever the bytes.
+    /// Decrypts the value of `version` of `secret`. Never panics on any input.
     ///
     /// # Errors
-    /// [`CryptoError::Integrity`] if either part is not what was sealed for this version;
+    /// [`CryptoError::Integrity`] if either part was modified or belongs to another version; otherwise
     /// [`CryptoError::Malformed`], [`CryptoError::UnknownSuite`], [`CryptoError::UnknownEpoch`] or
-    /// [`CryptoError::DestroyedEpoch`] as they say.
+    /// [`CryptoError::DestroyedEpoch`].
     pub fn open_version(
         &self,
         secret: Id,
@@ -61,10 +61,11 @@ impl Keyring {
         OnceKey::new(data_key).open(self.payload_place(secret, version).as_bytes(), sealed)
     }
 
-    /// Wraps the data key anew under the active epoch; `None` if it is under it already. The payload stays as it is.
+    /// Rewraps the data key under the active epoch, or returns `None` if it already uses that epoch. The payload is
+    /// unchanged.
     ///
     /// # Errors
-    /// As [`Keyring::open_version`].
+    /// See [`Keyring::open_version`].
     pub fn rewrap(
         &self,
         secret: Id,
@@ -118,12 +119,13 @@ impl Keyring {
     }
 }
 
-/// What a payload shows of its data key: an output of HKDF, from which the key cannot be told nor a second one found.
+/// Key commitment: an HKDF output that does not reveal the data key and for which no second key can be found.
 fn commitment(data_key: &Secret<[u8; 32]>) -> Secret<[u8; COMMITMENT]> {
     derive_once(data_key.expose(), "commitment", &[0; 32])
 }
 
-/// The epoch that a data key is wrapped under; `None` if it is not wrapped by an epoch. Needs no key and proves nothing.
+/// Returns the epoch in a wrapped key's header, or `None` if it is not wrapped under an epoch. The value is not
+/// authenticated.
 pub fn wrap_epoch(wrapped: &[u8]) -> Option<u32> {
     strip_header(wrapped, BY_EPOCH).ok()?.first_chunk().copied().map(u32::from_be_bytes)
 }

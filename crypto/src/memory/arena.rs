@@ -18,7 +18,7 @@ pub type LockedKey = Locked<[u8; 32]>;
 /// How well the kernel protects the arena.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Protection {
-    /// Neither locked nor hidden: the lock limit is too small. Keys may reach swap.
+    /// Neither locked nor hidden, because the memlock limit is too low. Keys may be swapped out.
     Plain,
     /// Locked into RAM, left out of core files, wiped in forked children.
     Locked,
@@ -26,9 +26,9 @@ pub enum Protection {
     Hidden,
 }
 
-/// A value in locked memory; its bytes are zero after drop, whatever its own `Drop` does.
+/// A value in locked memory. Its bytes are zeroed on drop, regardless of its own `Drop`.
 ///
-/// `Debug` prints nothing of it. Values must not be aligned beyond 64 bytes nor larger than 64 KiB.
+/// `Debug` does not print the value. `T` must have an alignment of at most 64 bytes and a size of at most 64 KiB.
 pub struct Locked<T>(NonNull<T>);
 
 // SAFETY: `Locked<T>` owns its `T` as `Box<T>` does.
@@ -39,8 +39,8 @@ unsafe impl<T: Sync> Sync for Locked<T> {}
 impl<T> Locked<T> {
     const FITS: () = assert!(align_of::<T>() <= UNIT && size_of::<T>() <= REGION);
 
-    /// Moves `value` into locked memory. The stack it came from may keep a copy: for keys prefer to fill in place.
-    /// Ends the process if no memory is left at all, as any allocation does.
+    /// Moves `value` into locked memory. A copy may remain on the stack, so prefer filling keys in place. Aborts if out
+    /// of memory, like any allocation.
     pub fn new(value: T) -> Self {
         let () = Self::FITS;
         let place = arena().take(units::<T>()).cast::<T>();
@@ -51,7 +51,7 @@ impl<T> Locked<T> {
 }
 
 impl LockedKey {
-    /// A fresh random key, drawn straight into locked memory.
+    /// Generates a random key directly in locked memory.
     pub fn random(entropy: &dyn Entropy) -> Self {
         let mut key = Self::new([0; 32]);
         entropy.fill(&mut *key);
@@ -70,7 +70,7 @@ impl<T> Deref for Locked<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        // SAFETY: the place holds a valid `T` from `new` until `drop`.
+        // SAFETY: the pointer refers to a valid `T` from `new` until `drop`.
         unsafe { self.0.as_ref() }
     }
 }
@@ -84,7 +84,7 @@ impl<T> DerefMut for Locked<T> {
 
 impl<T> Drop for Locked<T> {
     fn drop(&mut self) {
-        // SAFETY: the value is valid and never used again; its units are ours until they are given back.
+        // SAFETY: the value is valid and never used again; we own its units until they are freed.
         unsafe {
             ptr::drop_in_place(self.0.as_ptr());
             wipe(self.0.cast(), units::<T>() * UNIT);
@@ -99,7 +99,8 @@ impl<T> fmt::Debug for Locked<T> {
     }
 }
 
-/// How well the arena is protected here and now: the weakest of its regions. A server that wants locked keys asks at start.
+/// Returns the protection level of the arena's weakest region. A server that requires locked keys checks this at
+/// startup.
 pub fn protection() -> Protection {
     let mut arena = arena();
     if arena.regions.is_empty() {
@@ -108,12 +109,12 @@ pub fn protection() -> Protection {
     arena.regions.iter().map(|region| region.protection).min().unwrap_or(Protection::Plain)
 }
 
-/// Zeroes `length` bytes at `start` so that the compiler cannot leave it out.
+/// Zeroes `length` bytes at `start` in a way that cannot be optimised out.
 ///
 /// # Safety
 /// The range must be writable memory that nothing else uses.
 pub(super) unsafe fn wipe(start: NonNull<u8>, length: usize) {
-    // SAFETY: by the caller's promise; after the write the bytes are initialised, so they may be viewed as a slice.
+    // SAFETY: guaranteed by the caller; after the write the bytes are initialised, so they may be viewed as a slice.
     unsafe {
         ptr::write_bytes(start.as_ptr(), 0, length);
         zeroize::optimization_barrier(std::slice::from_raw_parts(start.as_ptr(), length));
@@ -133,7 +134,7 @@ const fn units<T>() -> usize {
     if units == 0 { 1 } else { units }
 }
 
-/// Regions are never unmapped: keys come and go with unseal and seal, the pages stay.
+/// Regions are never unmapped; they are reused across seal and unseal.
 struct Arena {
     regions: Vec<Region>,
 }
@@ -144,13 +145,13 @@ struct Region {
     protection: Protection,
 }
 
-// SAFETY: the pointer is to pages that only the arena's lock hands out.
+// SAFETY: the pages are only allocated from while holding the arena's lock.
 unsafe impl Send for Region {}
 
 static ARENA: Mutex<Arena> = Mutex::new(Arena { regions: Vec::new() });
 
 fn arena() -> std::sync::MutexGuard<'static, Arena> {
-    // The bitmap is consistent between any two statements, so a panic elsewhere does not spoil it.
+    // The bitmap is consistent between any two statements, so poisoning can be ignored.
     ARENA.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -198,19 +199,21 @@ impl Region {
     }
 }
 
-/// Pages that even the kernel does not map. Locked by their nature; children do not inherit them.
+/// Maps `memfd_secret` pages, which are removed from the kernel's own mapping, implicitly locked and not inherited by
+/// children.
 fn map_hidden() -> Option<(NonNull<u8>, Protection)> {
-    // SAFETY: the system call takes flags and gives a descriptor or an error; it touches no memory of ours.
+    // SAFETY: the system call takes flags and returns a descriptor or an error; it does not touch our memory.
     let fd = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
     let fd = i32::try_from(fd).ok().filter(|fd| *fd >= 0)?;
-    // SAFETY: the kernel just gave us this descriptor, and nobody else knows it.
+    // SAFETY: the descriptor was just created and has no other owner.
     let fd = unsafe { OwnedFd::from_raw_fd(fd) };
     rustix::fs::ftruncate(&fd, REGION as u64).ok()?;
-    // SAFETY: a new mapping at a place of the kernel's choice overlaps nothing.
+    // SAFETY: a new mapping at a kernel-chosen address overlaps nothing.
     let start = unsafe {
         rustix::mm::mmap(ptr::null_mut(), REGION, ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED, &fd, 0).ok()?
     };
-    // SAFETY: the advice is about the mapping just made. Its failure leaves a child with access, as any fork has.
+    // SAFETY: the advice applies to the mapping just created. If it fails, forked children keep access, as they do by
+    // default.
     let _best_effort = unsafe { rustix::mm::madvise(start, REGION, Advice::LinuxDontFork) };
     NonNull::new(start.cast()).map(|start| (start, Protection::Hidden))
 }
@@ -218,7 +221,7 @@ fn map_hidden() -> Option<(NonNull<u8>, Protection)> {
 /// Private pages, locked if the limit allows it.
 fn map_locked() -> Option<(NonNull<u8>, Protection)> {
     let (access, kind) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
-    // SAFETY: a new mapping at a place of the kernel's choice overlaps nothing; lock and advice are about that mapping.
+    // SAFETY: a new mapping at a kernel-chosen address overlaps nothing; the lock and advice apply to that mapping.
     unsafe {
         let start = rustix::mm::mmap_anonymous(ptr::null_mut(), REGION, access, kind).ok()?;
         let locked = rustix::mm::mlock(start, REGION).is_ok();
@@ -237,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_apart_and_aligned() {
+    fn values_are_disjoint_and_aligned() {
         let boxes: Vec<Locked<[u8; 100]>> = (0..2000u32).map(|i| Locked::new([(i % 251) as u8; 100])).collect();
         for (i, held) in boxes.iter().enumerate() {
             assert_eq!(**held, [(i % 251) as u8; 100]);
@@ -247,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn both_kinds_of_pages_hold_what_is_written() {
+    fn both_page_kinds_are_writable() {
         for (start, _) in [map_hidden(), map_locked()].into_iter().flatten() {
             // SAFETY: the pages were mapped for this test alone.
             unsafe {
@@ -278,7 +281,7 @@ mod tests {
     fn drop_runs_once_and_wipes() {
         let mut arena = Arena { regions: Vec::new() };
         let place = arena.take(2);
-        // SAFETY: the two units are ours; wiped before they are given back, as `Locked` does.
+        // SAFETY: we own the two units and wipe them before freeing, as `Locked` does.
         unsafe {
             place.write_bytes(1, 128);
             wipe(place, 128);

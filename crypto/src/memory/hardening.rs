@@ -1,16 +1,17 @@
-//! What the process asks of the kernel before it holds a key.
+//! Process hardening, applied before any key is loaded.
 
 use std::io;
 
 use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
 
-/// No core file (`RLIMIT_CORE` 0), not dumpable (`PR_SET_DUMPABLE` 0: no core, no tracing by processes of the same user),
-/// and no new privileges through `exec`. Call it before the first key is read: threads that run already keep their
-/// privileges.
+/// Disables core dumps (`RLIMIT_CORE` 0), tracing by the same user (`PR_SET_DUMPABLE` 0, which also prevents core
+/// dumps) and gaining privileges through `exec`.
+///
+/// Call this before reading the first key. Threads that are already running keep their privileges.
 ///
 /// # Errors
-/// The kernel's first refusal; what comes after it in this order is not asked for. Keys are less protected then, and it is
-/// the caller who decides whether to go on.
+/// The first failing system call; later steps are skipped. Keys are then less protected, and the caller decides whether
+/// to continue.
 pub fn harden_process() -> io::Result<()> {
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;

@@ -1,4 +1,4 @@
-//! Where keys live in memory, and how little of it can leave the process. The only `unsafe` of Keyward is here.
+//! Protection of keys in memory. This module contains Keyward's only `unsafe` code.
 //!
 //! | measure | covers | does not cover |
 //! |---|---|---|

@@ -1,4 +1,4 @@
-//! An allocator that leaves nothing behind.
+//! An allocator that zeroes freed memory.
 
 #![expect(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
@@ -7,7 +7,7 @@ use std::ptr::NonNull;
 
 use super::arena::wipe;
 
-/// The system's allocator, but for one thing: memory is zeroed before it is freed or outgrown.
+/// Wraps the system allocator, zeroing memory before it is freed or reallocated.
 ///
 /// ```
 /// #[global_allocator]
@@ -18,8 +18,8 @@ use super::arena::wipe;
 #[derive(Debug)]
 pub struct WipingAllocator;
 
-// SAFETY: every method keeps the contract by passing it on to `System`; wiping touches only the caller's own block, at
-// a moment when the contract says that the caller has given it up.
+// SAFETY: every method upholds the contract by delegating to `System`; wiping touches only the caller's own block,
+// after the caller has released it.
 unsafe impl GlobalAlloc for WipingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: passed on unchanged.
@@ -42,7 +42,7 @@ unsafe impl GlobalAlloc for WipingAllocator {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // WHY: the system's realloc may move the block and free the old one unwiped, so it always moves here, by hand.
+        // The system's realloc may move the block and free the old one unwiped, so always move it manually.
         // SAFETY: the contract of `realloc` says that `size`, rounded up to the alignment, does not overflow; the new
         // block does not overlap the old one, and the smaller length is within both.
         unsafe {
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn growing_and_shrinking_keeps_the_content() {
         let layout = Layout::array::<u8>(100).unwrap();
-        // SAFETY: each block is used within its layout and given back with it.
+        // SAFETY: each block is used within its layout and freed with it.
         unsafe {
             let block = WipingAllocator.alloc(layout);
             block.write_bytes(7, 100);
@@ -81,18 +81,18 @@ mod tests {
         }
     }
 
-    /// Reads memory as the kernel sees it: freed blocks, too, which Rust must not touch.
+    /// Reads memory through the kernel, which also works for freed blocks that Rust must not access.
     fn peek(address: usize, out: &mut [u8]) {
         let read = File::open("/proc/self/mem").unwrap().read_at(out, address as u64);
         assert_eq!(read.unwrap(), out.len());
     }
 
     #[test]
-    fn freed_and_outgrown_blocks_hold_nothing() {
+    fn wipes_freed_and_reallocated_blocks() {
         // Small enough for the allocator's cache of this thread, so that no other test is given the block meanwhile.
         let (layout, larger) = (Layout::array::<u8>(500).unwrap(), Layout::array::<u8>(1000).unwrap());
         let mut seen = [0; 500];
-        // SAFETY: each block is used within its layout and given back with it.
+        // SAFETY: each block is used within its layout and freed with it.
         unsafe {
             let block = WipingAllocator.alloc(layout);
             block.write_bytes(0xa7, 500);
