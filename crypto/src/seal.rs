@@ -189,7 +189,7 @@ impl PassphraseSeal {
         for (number, bytes) in cost.iter_mut().zip(numbers.as_chunks().0) {
             *number = u32::from_be_bytes(*bytes);
         }
-        // Checked before a byte is allocated: a planted blob must not cost gigabytes or hours.
+        // Validate before allocating, so that a malicious blob cannot cost gigabytes or hours.
         let cost = PassphraseCost::new(cost[0], cost[1], cost[2])?;
         let params = Params::new(cost.memory_kib, cost.passes, cost.lanes, Some(32))
             .map_err(|_| CryptoError::CostOutOfBounds)?;
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seal_opens_its_own_and_names_what_is_wrong() {
+    fn seal_round_trips_and_distinguishes_errors() {
         let entropy = SeededEntropy::new(1);
         let root = RootKey::generate(&entropy);
         let shamir = ShamirSeal::generate(&entropy);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_root_key_holds_opens_in_its_place_only() {
+    fn wrapped_secret_needs_same_key_and_context() {
         let entropy = SeededEntropy::new(1);
         let root = RootKey::generate(&entropy);
         let blob = root.wrap(b"signs", b"here", &entropy);
@@ -283,13 +283,13 @@ mod tests {
         assert_eq!(root.unwrap(&blob, b"there").unwrap_err(), CryptoError::Integrity);
         let other = RootKey::generate(&entropy);
         assert_eq!(other.unwrap(&blob, b"here").unwrap_err(), CryptoError::WrongKey);
-        // A seal of the root key is no such secret, whoever holds the key.
+        // A wrapped secret must not unwrap as a sealed root key, even with the same key.
         let key = KeyFileSeal::new(Secret::new(*root.expose()));
         assert!(key.unwrap(&blob, b"here").is_err());
     }
 
     #[test]
-    fn a_planted_cost_is_refused_before_it_costs() {
+    fn rejects_out_of_bounds_cost_before_deriving() {
         let seal = passphrase("x");
         for (memory, passes, lanes) in [(u32::MAX, 1, 1), (64, u32::MAX, 1), (64, 1, 17), (0, 0, 0), (15, 1, 2)] {
             let mut extra = [0; PASSPHRASE_EXTRA];

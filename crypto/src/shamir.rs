@@ -1,7 +1,7 @@
 //! Shamir's secret sharing in the layout of Vault and OpenBao: 32 bytes of share, then the x coordinate.
 //!
-//! The field is GF(2^8) with polynomial 0x11b; the arithmetic is vsss-rs's, constant in time and audited. Shares carry no
-//! checksum: shares that do not belong together give a wrong key, and the seal's key check notices.
+//! The field is GF(2^8) with polynomial 0x11b, using the audited constant-time arithmetic of vsss-rs. Shares have no
+//! checksum: mismatched shares produce a wrong key, which the seal's key check detects.
 
 use std::convert::Infallible;
 
@@ -10,30 +10,30 @@ use rand::{TryCryptoRng, TryRng};
 use vsss_rs::Gf256;
 use zeroize::Zeroize;
 
-/// Why a key could not be split, or shares not combined.
+/// Error splitting a key or combining shares.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ShareError {
     /// Not `1 of 1`, nor `threshold of shares` with 2 ≤ threshold ≤ shares.
     #[error("threshold must be at least two and at most the number of shares, or both must be one")]
     Parameters,
-    /// The shares are not of one length.
+    /// The shares differ in length.
     #[error("all parts must be the same length")]
     UnequalLengths,
-    /// A share is neither 33 bytes, nor alone and 32 bytes, or its x coordinate is zero.
+    /// A share has the wrong length (33 bytes, or 32 for a sole share) or an x coordinate of zero.
     #[error("a share is 33 bytes, or 32 bytes where one share is the whole key; check that it was copied completely")]
     Malformed,
     /// Two shares have the same x coordinate.
     #[error("duplicate share; give each share once")]
     Duplicate,
-    /// No single share of a split key is enough.
-    #[error("too few shares; give as many as the threshold asks for")]
+    /// There are no shares, or only one share of a split key.
+    #[error("too few shares; provide at least the threshold number")]
     TooFew,
 }
 
 /// Bytes of one share of a split key.
 pub const SHARE_BYTES: usize = 33;
 
-/// Splits `key` so that any `threshold` of the `shares` make it again. `1 of 1` gives the key itself (32 bytes).
+/// Splits `key` so that any `threshold` of the `shares` reconstruct it. `1 of 1` returns the key itself (32 bytes).
 ///
 /// # Errors
 /// [`ShareError::Parameters`].
@@ -55,10 +55,10 @@ pub fn split(key: &[u8; 32], shares: u8, threshold: u8, entropy: &dyn Entropy) -
         .collect())
 }
 
-/// Makes the key from shares. Whether they belong together shows only when the key is used.
+/// Reconstructs a key from shares. Mismatched shares are detected only when the key is used.
 ///
 /// # Errors
-/// [`ShareError`] as its variants say.
+/// See [`ShareError`].
 pub fn combine(shares: &[SecretBytes]) -> Result<Secret<[u8; 32]>, ShareError> {
     let first = shares.first().ok_or(ShareError::TooFew)?.expose();
     if shares.iter().any(|share| share.expose().len() != first.len()) {
@@ -91,7 +91,7 @@ pub fn combine(shares: &[SecretBytes]) -> Result<Secret<[u8; 32]>, ShareError> {
     <[u8; 32]>::try_from(combined.expose().as_slice()).map(Secret::new).map_err(|_| ShareError::Malformed)
 }
 
-/// Our entropy in the shape that vsss-rs draws from.
+/// Adapts [`Entropy`] to the RNG traits that vsss-rs requires.
 struct Draw<'a>(&'a dyn Entropy);
 
 impl TryRng for Draw<'_> {
@@ -132,7 +132,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]
         #[test]
-        fn any_threshold_of_shares_makes_the_key(key: [u8; 32], seed: u64, threshold in 2u8..7, more in 0u8..5) {
+        fn any_threshold_of_shares_recovers_key(key: [u8; 32], seed: u64, threshold in 2u8..7, more in 0u8..5) {
             let shares = split(&key, threshold + more, threshold, &SeededEntropy::new(seed)).unwrap();
             let from = usize::from(more);
             prop_assert_eq!(*combine(&shares[from..]).unwrap().expose(), key);
@@ -143,7 +143,7 @@ mod tests {
         }
 
         #[test]
-        fn rubbish_never_panics(shares: Vec<Vec<u8>>) {
+        fn arbitrary_input_never_panics(shares: Vec<Vec<u8>>) {
             drop(combine(&shares.into_iter().map(Secret::new).collect::<Vec<_>>()));
         }
     }
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be() {
+    fn rejects_invalid_parameters_and_shares() {
         let entropy = SeededEntropy::new(1);
         for (shares, threshold) in [(0, 0), (1, 0), (2, 1), (3, 4), (0, 1), (1, 2)] {
             assert_eq!(split(&[1; 32], shares, threshold, &entropy).unwrap_err(), ShareError::Parameters);

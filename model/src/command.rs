@@ -1,90 +1,92 @@
-//! How the replicated state changes: a command carries everything decided and nothing secret.
+//! Commands that change the replicated state. A command carries fully decided changes and no plaintext secrets.
 //!
-//! The leader reads, decides, seals and predicts; `apply` only checks that the state is the one the decision was made
-//! on, and puts the rows in place. So apply needs no key, no clock and no randomness, and a sealed node replicates.
+//! The leader reads, decides, encrypts and computes the resulting state sum. `apply` only checks that the state is the
+//! one the decision was based on, then writes the rows. It therefore needs no key, clock or randomness, and a sealed
+//! node can replicate.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Id, Row, StateSum, Table, Timestamp, VersionBlob};
 
-/// One replicated change, as it stands in the log.
+/// One replicated change, as stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Command {
-    /// Who asked: makes a retried write recognisable.
+    /// Request ID, used to recognise a retried write.
     pub request: Id,
-    /// The leader's clock when it decided.
+    /// The leader's time when it created the command.
     pub at: Timestamp,
-    /// The state this decision was made on. Any other state: [`Outcome::Stale`], and nothing changes.
+    /// The state this command was based on. In any other state it yields [`Outcome::Stale`] and changes nothing.
     pub before: StateSum,
-    /// Leader's MAC over the sum after this command; kept beside the sum, checked at unseal.
+    /// The leader's MAC over the resulting state sum. Stored with the sum and verified at unseal.
     #[serde(with = "serde_bytes")]
     pub signature: [u8; 32],
-    /// What to do, in order, all or nothing.
+    /// The changes, applied atomically and in order.
     pub changes: Vec<Change>,
-    /// The audit records of the intent: one a line, without a line end behind the last. Each is canonical bytes that hold
-    /// references only. Durable with the command. Releases of format 1 read a single record.
+    /// Audit intent records, newline-separated with no trailing newline. Each is canonical JSON containing only
+    /// references, and is durable with the command. Format 1 releases read a single record.
     #[serde(with = "serde_bytes")]
     pub intent: Vec<u8>,
 }
 
-/// One change of one row or version blob.
+/// A change to one row or version blob.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Change {
-    /// Puts `row` in place. `row.rev` is 1 for a row that must not exist yet, else one more than that of the row it replaces.
+    /// Inserts or replaces a row. `row.rev` is 1 if the row must not exist yet, otherwise the current revision plus
+    /// one.
     Put {
-        /// Where.
+        /// Target table.
         table: Table,
         /// The whole new row.
         row: Row,
     },
-    /// Takes the row with exactly this revision away.
+    /// Removes a row, which must have exactly this revision.
     Remove {
-        /// Where.
+        /// Target table.
         table: Table,
-        /// Which.
+        /// Row key.
         #[serde(with = "serde_bytes")]
         key: Vec<u8>,
-        /// Its revision.
+        /// Expected revision.
         rev: u64,
     },
-    /// Adds the blob of a new version under a number never used before.
+    /// Adds a new version's blob under an unused ID.
     AddVersion {
-        /// The blob's number: drawn by the leader, growing, never reused.
+        /// Blob ID. Assigned by the leader in increasing order and never reused.
         id: u64,
-        /// Its sealed parts.
+        /// The wrapped key and payload.
         blob: VersionBlob,
     },
-    /// Wraps the data key of a version anew. The payload stays.
+    /// Replaces a version's wrapped data key. The payload is unchanged.
     Rewrap {
-        /// The blob's number.
+        /// Blob ID.
         id: u64,
-        /// The new wrapping.
+        /// The new wrapped key.
         #[serde(with = "serde_bytes")]
         wrapped: Vec<u8>,
     },
-    /// Erases the blob of a version: wrapped key and payload, overwritten and gone. Nothing to erase is no error.
+    /// Overwrites and deletes a version's wrapped key and payload. A missing blob is not an error.
     EraseVersion {
-        /// The blob's number.
+        /// Blob ID.
         id: u64,
     },
 }
 
-/// What became of a command.
+/// The result of applying a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Outcome {
-    /// All changes are in place.
+    /// All changes were applied.
     Done,
-    /// The state was not the one the command was decided on; nothing changed. Decide anew.
+    /// The state differed from the one the command was based on, so nothing changed. Rebuild the command and retry.
     Stale,
 }
 
-/// Why bytes are not a command.
+/// Error decoding a command batch.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// The format number is not one this build knows: a newer node wrote it.
+    /// Unknown format number; the batch was written by a newer node.
     #[error("command format {0} is not known to this version of keyward")]
     UnknownFormat(u8),
-    /// The bytes end early, run over, or do not decode.
+    /// The input is truncated, has trailing bytes or fails to decode.
     #[error("malformed command batch")]
     Malformed,
 }
@@ -96,14 +98,14 @@ const FORMAT: u8 = 1;
 pub fn encode_batch(commands: &[Command]) -> Vec<u8> {
     let mut out = Vec::with_capacity(commands.iter().map(Command::size_hint).sum::<usize>() + 16);
     out.push(FORMAT);
-    // Serialising plain data into memory cannot fail; an empty payload would be refused by `decode_batch`.
+    // Serialising plain data to memory cannot fail, and `decode_batch` would reject an empty payload.
     postcard::to_extend(commands, out).unwrap_or_default()
 }
 
-/// Decodes what [`encode_batch`] wrote. Never panics, whatever the bytes.
+/// Decodes the output of [`encode_batch`]. Never panics on any input.
 ///
 /// # Errors
-/// [`CommandError`] if the format is unknown, or the bytes are not exactly one batch.
+/// [`CommandError`] if the format is unknown or the bytes are not exactly one batch.
 pub fn decode_batch(bytes: &[u8]) -> Result<Vec<Command>, CommandError> {
     let (&format, rest) = bytes.split_first().ok_or(CommandError::Malformed)?;
     if format != FORMAT {
@@ -116,7 +118,7 @@ pub fn decode_batch(bytes: &[u8]) -> Result<Vec<Command>, CommandError> {
 }
 
 impl Command {
-    /// About how many bytes the command takes in the log: for batching, not for layout.
+    /// Estimates the encoded size in bytes. Suitable for batching only.
     pub fn size_hint(&self) -> usize {
         let changes: usize = self
             .changes
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_reads_back() {
+    fn batch_round_trips() {
         let batch = vec![sample(), sample()];
         let bytes = encode_batch(&batch);
         assert_eq!(decode_batch(&bytes), Ok(batch));
@@ -174,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rubbish_never_panics(bytes: Vec<u8>) {
+        fn arbitrary_input_never_panics(bytes: Vec<u8>) {
             drop(decode_batch(&bytes));
         }
     }

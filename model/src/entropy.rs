@@ -1,19 +1,19 @@
-//! Randomness as an argument.
+//! Injectable randomness.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Where random bytes come from. The real one is made in `main`; a test holds a [`SeededEntropy`] and can replay.
+/// A source of random bytes. `main` creates the real one; tests use the reproducible [`SeededEntropy`].
 pub trait Entropy: Send + Sync {
-    /// Fills `out` with random bytes. Never fails: an operating system that cannot give any ends the process.
+    /// Fills `out` with random bytes. Infallible: the process exits if the operating system cannot provide any.
     fn fill(&self, out: &mut [u8]);
 }
 
-/// Reproducible bytes for tests (SplitMix64). Never a source of keys outside a test.
+/// Reproducible bytes for tests (SplitMix64). Must never generate keys outside tests.
 #[derive(Debug)]
 pub struct SeededEntropy(AtomicU64);
 
 impl SeededEntropy {
-    /// The stream that belongs to `seed`.
+    /// Creates a generator from `seed`.
     pub const fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }

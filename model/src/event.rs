@@ -1,8 +1,8 @@
-//! What an audit record says: one request, refusal or change, in references only.
+//! Audit events. Each describes one request, denial or change, using references only.
 //!
-//! The struct is closed (schema `keyward-audit/1`): what has no member here cannot reach the audit. There is no place for
-//! a value, a token, a path or a key name; a resource is named by its keyed reference. An event borrows what it can, so
-//! that making one for a read costs no allocation. The journal adds `stream`, `seq`, `prev`, `hash` and `node`.
+//! The schema (`keyward-audit/1`) is closed: only the fields here can reach the audit log. There is no field for a
+//! value, token, path or key name; resources are identified by keyed references. Events borrow where possible, so
+//! building one for a read does not allocate. The journal adds `stream`, `seq`, `prev`, `hash` and `node`.
 
 mod details;
 
@@ -19,61 +19,61 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Entropy, Timestamp};
 
-/// One audit event, before it has a place in a stream. Members that do not apply are `None` and absent from the record.
+/// An audit event that has not yet been appended to a stream. `None` fields are omitted from the record.
 #[derive(Clone, Debug)]
 pub struct Event<'a> {
-    /// Unique; consumers drop what they have seen. Written as `ae_…`.
+    /// Unique ID, which consumers use to deduplicate. Written as `ae_…`.
     pub id: Ulid,
     /// The server's time.
     pub ts: Timestamp,
-    /// What happened.
+    /// Event kind.
     pub event: EventKind,
-    /// How it ended.
+    /// Event outcome.
     pub outcome: EventOutcome,
     /// Error code, for `deny` and `error`.
     pub code: Option<&'static str>,
-    /// Whose data it is.
+    /// The tenant that owns the data.
     pub tenant_id: Option<Cow<'a, str>>,
-    /// Who asked, once known.
+    /// The caller, if identified.
     pub subject: Option<Subject<'a>>,
-    /// How they proved it.
+    /// How the caller authenticated.
     pub auth: Option<Auth<'a>>,
-    /// Where the request came from.
+    /// Client IP address.
     pub source_ip: Option<IpAddr>,
-    /// The request's id, as the answer tells it.
+    /// Request ID, as returned in the response.
     pub request_id: Option<Cow<'a, str>>,
-    /// What was asked: `read`, `write`, `list` …
+    /// Requested action: `read`, `write`, `list` …
     pub action: Option<&'static str>,
-    /// Through which face: `vault`, `native`, `cli` …
+    /// The API used: `vault`, `native`, `cli` …
     pub channel: Option<&'static str>,
     /// Keyed reference of the resource (`rr1.…`), never its path.
     pub resource_ref: Option<Cow<'a, str>>,
     /// Keyed reference of a key or version of the resource (`pr1.…`).
     pub pointer_ref: Option<Cow<'a, str>>,
-    /// Which provider keeps the resource: `keyward`.
+    /// The provider that stores the resource, such as `keyward`.
     pub provider: Option<&'static str>,
-    /// Which engine: `kv1`, `kv2`, `cubbyhole` …
+    /// Secrets engine: `kv1`, `kv2`, `cubbyhole` …
     pub engine: Option<&'static str>,
     /// Version of the secret.
     pub kv_version: Option<u64>,
-    /// The alias that named the version.
+    /// The alias used to select the version.
     pub alias: Option<Cow<'a, str>>,
     /// Status of the version.
     pub version_status: Option<&'static str>,
-    /// What decided: `pdp`, `grant`, `guard` …
+    /// Source of the decision: `pdp`, `grant`, `guard` …
     pub decision_source: Option<&'static str>,
-    /// How long it took, in microseconds.
+    /// Total latency in microseconds.
     pub latency_us: Option<u64>,
-    /// What kind of object an administrative change touched.
+    /// The object affected by an administrative change.
     pub change: Option<ObjectChange<'a>>,
     /// The log entry that carries the change, when it is replicated.
     pub replicated: Option<LogPlace>,
-    /// What few events have. In a box, so that the event of a read stays small.
+    /// Rarely used fields, boxed to keep read events small.
     pub details: Option<Box<Details<'a>>>,
 }
 
 impl Event<'_> {
-    /// An event with the members that every record has, and none of the others.
+    /// Creates an event with only the required fields.
     pub const fn new(id: Ulid, ts: Timestamp, event: EventKind, outcome: EventOutcome) -> Self {
         Self {
             id,
@@ -104,49 +104,49 @@ impl Event<'_> {
     }
 }
 
-/// Who asked.
+/// The caller of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Subject<'a> {
     /// `token`, `user`, `workload`, `node` …
     pub kind: &'static str,
-    /// A stable identifier that is no secret: an entity, an accessor's reference, a role.
+    /// A stable, non-secret identifier: an entity, an accessor's reference or a role.
     pub id: Cow<'a, str>,
-    /// Who acts for the subject, where that is somebody else.
+    /// The party acting on the subject's behalf, if any.
     pub act: Option<Cow<'a, str>>,
-    /// The program that the subject used.
+    /// The client application.
     pub client_id: Option<Cow<'a, str>>,
-    /// Who vouches for the subject.
+    /// The issuer of the subject's identity.
     pub issuer: Option<Cow<'a, str>>,
 }
 
 impl<'a> Subject<'a> {
-    /// A subject that acts for itself.
+    /// Creates a subject with no delegation.
     pub const fn new(kind: &'static str, id: Cow<'a, str>) -> Self {
         Self { kind, id, act: None, client_id: None, issuer: None }
     }
 }
 
-/// How the subject proved itself.
+/// How the subject authenticated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Auth<'a> {
     /// `token`, `approle`, `dpop`, `mtls` …
     pub method: Cow<'a, str>,
-    /// Whether a second factor was seen.
+    /// Whether a second factor was verified.
     pub mfa: bool,
     /// First 16 octets of the SHA-256 of the token's id: for an opaque token, of its accessor. Never of the token itself.
     pub token_jti_hash: Option<[u8; 16]>,
-    /// Seconds since the second factor was seen.
+    /// Seconds since the second factor was verified.
     pub mfa_age_s: Option<u64>,
-    /// Thumbprint of the key that the caller proved to have (RFC 9449).
+    /// Thumbprint of the caller's proof-of-possession key (RFC 9449).
     pub cnf_jkt: Option<Cow<'a, str>>,
     /// Thumbprint of the caller's certificate (RFC 8705).
     pub x5t_s256: Option<Cow<'a, str>>,
-    /// What the credential is good for.
+    /// The credential's scopes.
     pub scopes: Vec<Cow<'a, str>>,
 }
 
 impl<'a> Auth<'a> {
-    /// A proof by `method` alone.
+    /// Creates an `Auth` with only `method` set.
     pub const fn new(method: Cow<'a, str>) -> Self {
         Self {
             method,
@@ -160,27 +160,27 @@ impl<'a> Auth<'a> {
     }
 }
 
-/// What an administrative change touched.
+/// The object affected by an administrative change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObjectChange<'a> {
-    /// The kind of object, and where it is no path its name: `mount`, `policy`, `keyring`, `token` …
+    /// The object's kind (`mount`, `policy`, `keyring`, `token` …), and its name unless that is a path.
     pub object: Cow<'a, str>,
-    /// SHA-256 of its text before, where that is no secret.
+    /// SHA-256 of the object's text before the change, unless the text is secret.
     pub before_sha256: Option<[u8; 32]>,
-    /// And after.
+    /// SHA-256 of the text after the change.
     pub after_sha256: Option<[u8; 32]>,
-    /// Who approved.
+    /// Approvers of the change.
     pub approvers: Vec<Cow<'a, str>>,
 }
 
 impl<'a> ObjectChange<'a> {
-    /// A change that nobody had to approve.
+    /// Creates a change with no hashes or approvers.
     pub const fn new(object: Cow<'a, str>) -> Self {
         Self { object, before_sha256: None, after_sha256: None, approvers: Vec::new() }
     }
 }
 
-/// A place in the replicated log.
+/// A position in the replicated log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogPlace {
     /// Raft term.
@@ -189,16 +189,16 @@ pub struct LogPlace {
     pub index: u64,
 }
 
-/// How it ended.
+/// The outcome of an audited operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventOutcome {
-    /// Done.
+    /// The operation succeeded.
     Success,
-    /// Refused by a decision.
+    /// The operation was denied.
     Deny,
-    /// Failed.
+    /// The operation failed.
     Error,
-    /// About to be done: durable before the effect.
+    /// The operation is about to run. The record is durable before the operation takes effect.
     Intent,
 }
 
@@ -214,7 +214,7 @@ impl EventOutcome {
     }
 }
 
-/// Crockford's digits.
+/// Crockford's base 32 alphabet.
 const BASE32: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
 /// A ULID: 48 bits of milliseconds since 1970, then 80 random bits. Its text sorts by time.
@@ -222,14 +222,14 @@ const BASE32: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 pub struct Ulid(pub u128);
 
 impl Ulid {
-    /// A fresh ULID for the moment `at`; moments before 1970 count as 1970.
+    /// Generates a ULID for time `at`. Times before 1970 are clamped to 1970.
     pub fn new(at: Timestamp, entropy: &dyn Entropy) -> Self {
         let mut random = [0; 10];
         entropy.fill(&mut random);
         Self::from_parts(at, random)
     }
 
-    /// The ULID of the moment `at` with these 80 bits.
+    /// Builds a ULID from time `at` and 80 random bits.
     pub fn from_parts(at: Timestamp, random: [u8; 10]) -> Self {
         let millis = u64::try_from(at.0 / 1_000_000).unwrap_or(0);
         let mut bytes = [0; 16];
@@ -238,7 +238,7 @@ impl Ulid {
         Self(u128::from_be_bytes(bytes))
     }
 
-    /// Reads what [`Ulid::text`] wrote; `None` if it is anything else, also in small letters.
+    /// Parses the output of [`Ulid::text`]. Returns `None` for anything else, including lower case.
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.bytes().map(|c| BASE32.iter().position(|digit| *digit == c));
         let first = text.bytes().next()?;
@@ -279,8 +279,8 @@ mod tests {
     use crate::SeededEntropy;
 
     #[test]
-    fn a_ulid_is_its_time_and_its_chance() {
-        // The ULID specification's example moment.
+    fn ulid_encodes_time_and_randomness() {
+        // The example timestamp from the ULID specification.
         let ulid = Ulid::from_parts(Timestamp(1_469_918_176_385_000_000), [0xff; 10]);
         assert_eq!(ulid.text(), *b"01ARYZ6S41ZZZZZZZZZZZZZZZZ");
         assert_eq!(Ulid(0).text(), [b'0'; 26]);

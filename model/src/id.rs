@@ -1,4 +1,4 @@
-//! 128-bit identifiers that are drawn at random and never reused.
+//! Random 128-bit identifiers that are never reused.
 
 use std::fmt;
 
@@ -6,24 +6,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::Entropy;
 
-/// A 128-bit identifier: of a mount, a secret, a node, a request. Drawn at random, so two never meet.
+/// A 128-bit identifier of a mount, secret, node or request. Random, so collisions are negligible.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Id(pub [u8; 16]);
 
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
 impl Id {
-    /// The all-zero id: the place of things that belong to no parent.
+    /// The all-zero ID, used as the parent of items that have none.
     pub const ZERO: Self = Self([0; 16]);
 
-    /// A fresh id.
+    /// Generates a random ID.
     pub fn random(entropy: &dyn Entropy) -> Self {
         let mut bytes = [0; 16];
         entropy.fill(&mut bytes);
         Self(bytes)
     }
 
-    /// The id in the shape of a UUID (`8-4-4-4-12` hex digits, no version bits), as Vault prints its ids.
+    /// Formats the ID as a UUID (`8-4-4-4-12` hex digits, no version bits), as Vault does.
     pub fn to_uuid(self) -> String {
         let mut out = String::with_capacity(36);
         for (i, byte) in self.0.iter().enumerate() {
@@ -36,7 +36,7 @@ impl Id {
         out
     }
 
-    /// Appends what [`Id::to_uuid`] returns, without an allocation of its own.
+    /// Appends the text of [`Id::to_uuid`] to `out` without a temporary allocation.
     pub fn write_uuid(self, out: &mut Vec<u8>) {
         for (i, byte) in self.0.iter().enumerate() {
             if matches!(i, 4 | 6 | 8 | 10) {
@@ -48,7 +48,7 @@ impl Id {
         }
     }
 
-    /// Reads what [`Id::to_uuid`] wrote; `None` if `text` is anything else.
+    /// Parses the output of [`Id::to_uuid`]. Returns `None` for anything else.
     pub fn from_uuid(text: &str) -> Option<Self> {
         if text.len() != 36 {
             return None;
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uuid_text_goes_both_ways() {
+    fn uuid_text_round_trips() {
         let id = Id([0xab, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 0xff]);
         assert_eq!(id.to_uuid(), "ab010203-0405-0607-0809-0a0b0c0d0eff");
         assert_eq!(Id::from_uuid(&id.to_uuid()), Some(id));

@@ -1,8 +1,8 @@
-//! The words of Keyward: plain data that every other crate agrees on. No I/O, no clock, no HTTP.
+//! Plain data types shared by all Keyward crates. No I/O or HTTP; only [`system`] reads the real clock and entropy.
 //!
-//! Reading order: [`secret`] (custody of plaintext), [`id`], [`time`] and [`entropy`] (the two seams through which the
-//! outside world comes in), [`row`] (what the replicated state is made of), [`command`] (how it changes),
-//! [`event`] (what an audit record says), [`secret_uri`] (how secrets are named).
+//! Reading order: [`secret`] (plaintext handling), [`id`], [`time`] and [`entropy`] (injectable clock and randomness),
+//! [`row`] (the replicated state), [`command`] (changes to it), [`event`] (audit events), [`secret_uri`] (secret
+//! names).
 
 pub mod secret;
 

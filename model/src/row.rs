@@ -1,13 +1,13 @@
-//! What the replicated state is made of: sealed rows, and the blobs of secret versions.
+//! The replicated state: encrypted rows and secret version blobs.
 //!
-//! Storage and Raft see ciphertext only. A row says *where* it stands (table, key), *how new* it is (`rev`), and carries
-//! just the index columns that a look-up needs in clear; everything else is in the sealed `body`, whose AAD binds all
-//! the other columns. A row that is moved, exchanged for an older one, or changed by one bit does not open.
+//! Storage and Raft see only ciphertext. A row exposes its location (table, key), its revision (`rev`) and the index
+//! columns needed for lookups. Everything else is in the encrypted `body`, whose AAD binds all other columns. A row
+//! that is moved, rolled back or modified fails to decrypt.
 
 use serde::{Deserialize, Serialize};
 
-/// Names every table once: the type, its names in SQL, and for `storage` the macro [`per_table!`](crate::per_table).
-/// `$d` is a dollar sign, for the macro that this one makes.
+/// Defines all tables in one place: the enum, the SQL names and, for `storage`, the [`per_table!`](crate::per_table)
+/// macro. `$d` is a literal dollar sign, needed to define the nested macro.
 macro_rules! tables {
     ($d:tt $($(#[doc = $doc:literal])* $table:ident = $number:literal, $name:literal;)*) => {
         /// The tables of the state database that hold sealed rows.
@@ -39,9 +39,10 @@ macro_rules! tables {
     };
 }
 
-// A table's number is in the log and in the sum over all rows: it never changes.
+// Table numbers are stored in the log and hashed into the state sum, so they must never change.
 tables! { $
-    /// Seal records, the wrapped keyring, node facts: readable before unseal, each sealed by its own key.
+    /// Seal records, the wrapped keyring and node information. Readable before unseal; each is encrypted with its own
+    /// key.
     Config = 1, "config";
     /// Secret engines and auth methods by mount id.
     Mounts = 2, "mounts";
@@ -49,33 +50,33 @@ tables! { $
     Policies = 3, "policies";
     /// Tokens; key = keyed hash of the token; `group` = parent; `due` = expiry.
     Tokens = 4, "tokens";
-    /// Token accessors; key = keyed hash of the accessor; the body names the token's key.
+    /// Token accessors; key = keyed hash of the accessor; the body holds the token's row key.
     Accessors = 5, "accessors";
     /// KV v2 secrets (metadata record); key = parent folder ‖ sealed name; `head` = blob of the current version.
     Secrets = 6, "secrets";
-    /// Folders: the inner names of the tree; key = parent folder ‖ sealed name.
+    /// Folders (inner nodes of the path tree); key = parent folder ‖ sealed name.
     Folders = 7, "folders";
     /// KV v1 and cubbyhole entries; key = parent folder ‖ sealed name; the value is in the body.
     Entries = 8, "entries";
     /// Wrapped responses; key = keyed hash of the wrapping token.
     Wrapped = 9, "wrapped";
-    /// Native face: secret id → place of the secret.
+    /// Native API index from secret ID to the secret's location.
     SecretIds = 10, "secret_ids";
-    /// Writes that came with an id of the caller's; key = keyed hash of caller and id; `due` = when it is forgotten.
+    /// Idempotency records; key = keyed hash of caller and idempotency key; `due` = expiry.
     Repeats = 11, "repeats";
-    /// Tenants; key = the tenant's id. That of the tenant `default` says which format is in use.
+    /// Tenants; key = tenant ID. The row of the `default` tenant records the format in use.
     Tenants = 12, "tenants";
-    /// Who calls: entities, their aliases and groups; `group` = the entity of an alias.
+    /// Entities, their aliases and groups; `group` = the entity of an alias.
     Subjects = 13, "subjects";
-    /// Policies in other languages than the ACL's.
+    /// Policies in languages other than ACL.
     PolicySets = 14, "policy_sets";
-    /// What log-in methods know callers by; `group` = the role or user; `due` = expiry.
+    /// Credentials of auth methods; `group` = the role or user; `due` = expiry.
     Credentials = 15, "credentials";
-    /// Grants; `group` = what they end with; `due` = expiry.
+    /// Grants; `group` = the owner whose revocation ends them; `due` = expiry.
     Grants = 16, "grants";
-    /// Leases; `group` = what they end with; `due` = expiry.
+    /// Leases; `group` = the owner whose revocation ends them; `due` = expiry.
     Leases = 17, "leases";
-    /// Work of several steps, which the next leader resumes; `due` = the next attempt.
+    /// Multi-step workflows, resumed by the next leader; `due` = the next attempt.
     Works = 18, "works";
 }
 
@@ -85,21 +86,22 @@ pub struct Row {
     /// Primary key within the table.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
-    /// Grows by one with every change of the row; starts at 1. Bound into the seal, so an old row cannot pose as new.
+    /// Revision, starting at 1 and incremented on every change. Part of the AAD, so an old row cannot pass as a newer
+    /// one.
     pub rev: u64,
     /// Secondary index: rows that belong together (children of a token). Empty where the table has none.
     #[serde(with = "serde_bytes")]
     pub group: Vec<u8>,
-    /// When the row falls due (expiry), nanoseconds since 1970.
+    /// Due time (such as expiry), in nanoseconds since 1970.
     pub due: Option<i64>,
-    /// The version blob that an unversioned read wants, so that it is one look-up.
+    /// The current version's blob, so that an unversioned read needs only one lookup.
     pub head: Option<u64>,
     /// Sealed content.
     #[serde(with = "serde_bytes")]
     pub body: Vec<u8>,
 }
 
-/// The two sealed parts of one secret version: immutable, but for re-wrapping and erasure.
+/// The two encrypted parts of a secret version. Immutable except for rewrapping and erasure.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VersionBlob {
     /// The data key, wrapped by a key-encryption key of the keyring.
@@ -110,15 +112,15 @@ pub struct VersionBlob {
     pub payload: Vec<u8>,
 }
 
-/// The sum of all rows: a 256-bit multiset hash that any change of any row changes.
+/// A 256-bit multiset hash of all rows, which changes whenever any row does.
 ///
-/// Apply keeps it in the transaction of its effects; the leader signs each next value with a key that is not on disk.
-/// A database whose rows do not add up to a signed sum was changed from outside.
+/// Apply updates it in the same transaction as the rows, and the leader signs each new value with a key that is not on
+/// disk. If the rows do not add up to a signed sum, the database was modified externally.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct StateSum(pub [u64; 4]);
 
 impl StateSum {
-    /// The sum after a row with `digest` came in: addition modulo 2^256.
+    /// Adds a row's `digest`, modulo 2^256.
     #[must_use]
     pub fn plus(self, digest: [u8; 32]) -> Self {
         let mut out = self.0;
@@ -132,7 +134,7 @@ impl StateSum {
         Self(out)
     }
 
-    /// The sum after a row with `digest` went out.
+    /// Subtracts a row's `digest`, modulo 2^256.
     #[must_use]
     pub fn minus(self, digest: [u8; 32]) -> Self {
         let mut out = self.0;
@@ -155,7 +157,7 @@ impl StateSum {
         out
     }
 
-    /// Reads what [`StateSum::to_bytes`] wrote.
+    /// Parses the output of [`StateSum::to_bytes`].
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(limbs(bytes))
     }
@@ -179,7 +181,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_comes_in_goes_out_in_any_order(start: [u8; 32], a: [u8; 32], b: [u8; 32]) {
+        fn sum_is_commutative_and_invertible(start: [u8; 32], a: [u8; 32], b: [u8; 32]) {
             let start = StateSum::from_bytes(start);
             prop_assert_eq!(start.plus(a).plus(b), start.plus(b).plus(a));
             prop_assert_eq!(start.plus(a).plus(b).minus(a).minus(b), start);
@@ -188,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn carries_run_through() {
+    fn carries_propagate_across_limbs() {
         let one = {
             let mut d = [0; 32];
             d[0] = 1;

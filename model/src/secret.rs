@@ -1,4 +1,4 @@
-//! Custody of plaintext: a value that is wiped when dropped and stays silent in every output.
+//! A wrapper for plaintext that is zeroed on drop and never printed.
 
 use std::fmt;
 
@@ -11,19 +11,20 @@ use zeroize::{Zeroize, optimization_barrier};
 ///
 /// ```compile_fail
 /// let secret = keyward_model::Secret::new(vec![1u8]);
-/// let copy = secret.clone(); // custody is not shared
+/// let copy = secret.clone(); // secrets cannot be cloned
 /// ```
 pub struct Secret<T: Wipe>(T);
 
-/// What can be in custody: bytes that can be overwritten where they lie, so that no compiler leaves that out.
+/// Bytes that can be zeroed in place, in a way that cannot be optimised out.
 pub trait Wipe {
-    /// Overwrites all that was ever there with zeros, spare room included.
+    /// Zeroes the contents, including spare capacity.
     fn wipe(&mut self);
 }
 
 impl Wipe for Vec<u8> {
     fn wipe(&mut self) {
-        // WHY: `zeroize` stores one byte at a time, which costs more than all else about a large value; this is a memset.
+        // `zeroize` writes one byte at a time, which dominates the cost of handling a large value. This compiles to a
+        // memset.
         self.clear();
         self.resize(self.capacity(), 0);
         optimization_barrier(self.as_slice());
@@ -48,12 +49,12 @@ impl<const N: usize> Wipe for [u8; N] {
 pub type SecretBytes = Secret<Vec<u8>>;
 
 impl<T: Wipe> Secret<T> {
-    /// Takes `value` into custody.
+    /// Wraps `value`.
     pub fn new(value: T) -> Self {
         Self(value)
     }
 
-    /// The plaintext. Every call is a place to review.
+    /// Returns the plaintext. Every call site needs security review.
     pub fn expose(&self) -> &T {
         &self.0
     }
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wiping_reaches_spare_room_and_moves_nothing() {
+    fn wipes_spare_capacity_without_reallocating() {
         let mut bytes = vec![7u8; 1000];
         bytes.truncate(10);
         let (capacity, place) = (bytes.capacity(), bytes.as_ptr());
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_is_silent() {
+    fn debug_hides_contents() {
         assert_eq!(format!("{:?}", Secret::new(b"hunter2".to_vec())), "Secret(…)");
     }
 }

@@ -1,9 +1,9 @@
-//! Secret URIs: `openbao+kv2://secret/app/api#token?version=12` names a provider, an engine, a mount, a path, a key of the
-//! value and a version.
+//! Secret URIs. `openbao+kv2://secret/app/api#token?version=12` identifies a provider, engine, mount, path, key within
+//! the value, and version.
 //!
-//! This is the only parser: server, command line, policies and audit take URIs through it. The key stands before the
-//! selector, so a general URL library would read something else. Each name has exactly one spelling. Any other is refused
-//! with a code that says why; nothing is trimmed, folded or cleaned.
+//! The server, CLI, policies and audit log all use this one parser. The key precedes the selector, so a generic URL
+//! library would misparse it. Each name has exactly one spelling; any other is rejected with a specific error code.
+//! Nothing is trimmed, case-folded or normalised.
 
 mod arn;
 
@@ -23,32 +23,32 @@ pub use text::{escape, unescape};
 use provider::Provider;
 use text::{Part, never};
 
-/// The longest URI, in octets.
+/// Maximum URI length in bytes.
 pub const URI_BYTES_MAX: usize = 1024;
-/// The longest mount, in octets.
+/// Maximum mount name length in bytes.
 const MOUNT_BYTES_MAX: usize = 63;
-/// Most segments of a path.
+/// Maximum number of path segments.
 const SEGMENTS_MAX: usize = 16;
-/// The longest alias, in octets.
+/// Maximum alias length in bytes.
 const ALIAS_BYTES_MAX: usize = 32;
-/// Mounts that hold no secrets of users.
+/// Reserved mounts, which hold no user secrets.
 const RESERVED: [&str; 5] = ["sys", "auth", "identity", "cubbyhole", "keyward-internal"];
 
-/// What a URI is to name.
+/// The kind of target a URI is expected to identify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
-    /// One secret, and maybe a key, a version or an alias of it.
+    /// One secret, optionally with a key and a version or alias.
     Secret,
     /// A folder, for listings: it ends with `/`.
     Prefix,
-    /// One secret, or with `/*` at the end all below a folder: for policies.
+    /// A policy pattern: one secret, or everything under a folder if it ends with `/*`.
     Pattern,
 }
 
-/// Which version of a secret is meant. `alias=current` is what no selector means, so it is never kept.
+/// Selects a version of a secret. `alias=current` is equivalent to no selector and is never stored.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Selector {
-    /// This number.
+    /// A version number.
     Version(u32),
     /// The version that this alias points to.
     Alias(String),
@@ -62,7 +62,7 @@ enum Ending {
     Wildcard,
 }
 
-/// A URI that was read. Its text, by [`Display`](fmt::Display), is canonical: equal texts and equal names are the same.
+/// A parsed URI. Its [`Display`](fmt::Display) form is canonical: two URIs are equal exactly if their texts are.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SecretUri {
     provider: &'static str,
@@ -75,24 +75,24 @@ pub struct SecretUri {
 }
 
 impl SecretUri {
-    /// Reads a URI.
+    /// Parses a URI.
     ///
     /// # Errors
-    /// The first thing that is wrong with it.
+    /// The first problem found.
     pub fn parse(text: &str, form: Form) -> Result<Self, UriError> {
         read(text, form, false)
     }
 
-    /// The same, and takes what older programs write: a scheme without its engine, `file:<name>:<entry>` and
+    /// Like [`SecretUri::parse`], but also accepts legacy forms: a scheme without an engine, `file:<name>:<entry>` and
     /// `db:credentials:<uuid>`.
     ///
     /// # Errors
-    /// As [`SecretUri::parse`].
+    /// See [`SecretUri::parse`].
     pub fn parse_legacy(text: &str, form: Form) -> Result<Self, UriError> {
         read(text, form, true)
     }
 
-    /// Who keeps the secret: `keyward`, `openbao`, `hashicorp`, `yaml` or `file`.
+    /// The provider: `keyward`, `openbao`, `hashicorp`, `yaml` or `file`.
     pub fn provider(&self) -> &'static str {
         self.provider
     }
@@ -107,37 +107,37 @@ impl SecretUri {
         &self.mount
     }
 
-    /// The path below the mount as it is written, without the slash or wildcard at its end; empty for a whole mount.
+    /// The percent-encoded path within the mount, without a trailing slash or wildcard. Empty for a whole mount.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// The same as the store has it.
+    /// The decoded path, as used in storage.
     pub fn stored_path(&self) -> String {
         unescape(&self.path).unwrap_or_default()
     }
 
-    /// The key as it is written.
+    /// The percent-encoded key.
     pub fn key(&self) -> Option<&str> {
         self.key.as_deref()
     }
 
-    /// Which version is meant; `None` for the current one.
+    /// The version selector; `None` for the current version.
     pub fn selector(&self) -> Option<&Selector> {
         self.selector.as_ref()
     }
 
-    /// Provider and engine, as the URI begins: `openbao+kv2`.
+    /// The scheme: provider and engine, such as `openbao+kv2`.
     pub fn scheme(&self) -> String {
         self.engine.map_or_else(|| self.provider.to_owned(), |engine| format!("{}+{engine}", self.provider))
     }
 
-    /// Whether all below the path is meant.
+    /// Whether the URI matches everything under its path.
     pub fn is_wildcard(&self) -> bool {
         self.ending == Ending::Wildcard
     }
 
-    /// What names the secret itself: the canonical text without key and selector.
+    /// The canonical text without key and selector, which identifies the secret itself.
     pub fn base(&self) -> String {
         Self { key: None, selector: None, ..self.clone() }.to_string()
     }
@@ -167,13 +167,15 @@ impl fmt::Display for SecretUri {
     }
 }
 
-/// The canonical URI of what a KV version 2 mount of this server keeps at `stored`, or of the folder if that ends with `/`.
-/// `None`: no URI covers the mount's name or the path, as Vault's clients may give them.
+/// Returns the canonical URI of the path `stored` in a local KV v2 mount, or of the folder if it ends with `/`.
+///
+/// Returns `None` if the mount name or path cannot be expressed as a URI, which is possible for those created by Vault
+/// clients.
 pub fn kv2(mount: &str, stored: &str) -> Option<String> {
     of("keyward+kv2", mount, stored)
 }
 
-/// The same for a mount whose URIs begin with another scheme.
+/// Like [`kv2`], for a mount with another scheme.
 pub fn of(scheme: &str, mount: &str, stored: &str) -> Option<String> {
     check_mount(mount).ok()?;
     let mut text = format!("{scheme}://{mount}/");
@@ -182,10 +184,10 @@ pub fn of(scheme: &str, mount: &str, stored: &str) -> Option<String> {
     SecretUri::parse(&text, form).is_ok().then_some(text)
 }
 
-/// Checks a mount's name: 1 to 63 of `a-z 0-9 - _`, with a letter or digit at both ends, and not reserved.
+/// Validates a mount name: 1 to 63 of `a-z 0-9 - _`, with a letter or digit at both ends, and not reserved.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The first rule that the name violates.
 pub fn check_mount(name: &str) -> Result<(), UriError> {
     let edge = |byte: Option<&u8>| byte.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     let bytes = name.as_bytes();
@@ -205,10 +207,10 @@ pub fn check_mount(name: &str) -> Result<(), UriError> {
     if RESERVED.contains(&name) { Err(UriError::ReservedMount) } else { Ok(()) }
 }
 
-/// Reads a path of 1 to 16 segments as written, and gives it as the store has it.
+/// Validates a percent-encoded path of 1 to 16 segments and returns it decoded.
 ///
 /// # Errors
-/// What is wrong with the first segment that is not well formed.
+/// The problem with the first malformed segment.
 pub fn parse_path(written: &str) -> Result<String, UriError> {
     written.bytes().find_map(never).map_or(Ok(()), Err)?;
     let path = canonical_path(written)?;
@@ -248,11 +250,11 @@ fn read(text: &str, form: Form, legacy: bool) -> Result<SecretUri, UriError> {
     let selector = query.map(|query| selector(query, form, provider, engine)).transpose()?.flatten();
 
     let uri = SecretUri { provider: provider.name, engine, mount: mount.to_owned(), path, ending, key, selector };
-    // An engine that was filled in takes room, too.
+    // The default engine added to a legacy URI counts towards the length limit.
     if legacy && uri.to_string().len() > URI_BYTES_MAX { Err(UriError::TooLong) } else { Ok(uri) }
 }
 
-/// Body, key and selector.
+/// Splits into body, key and selector.
 fn split(rest: &str) -> Result<(&str, Option<&str>, Option<&str>), UriError> {
     if let (Some(query), Some(key)) = (rest.find('?'), rest.find('#'))
         && query < key
@@ -267,7 +269,7 @@ fn split(rest: &str) -> Result<(&str, Option<&str>, Option<&str>), UriError> {
     if query.is_some_and(|query| query.contains('?')) { Err(UriError::AmbiguousQuery) } else { Ok((body, key, query)) }
 }
 
-/// Takes off what the form wants at the end of a path. Nothing is left of it where the whole mount is meant.
+/// Strips the suffix that `form` expects from the path. The path is `None` if the URI refers to the whole mount.
 fn end(path: &str, form: Form) -> Result<(Option<&str>, Ending), UriError> {
     let has_one_slash = path.ends_with('/') && !path.ends_with("//") && path != "/";
     match (form, path) {

@@ -1,4 +1,4 @@
-//! Time as an argument: a stamp, and the clock it comes from.
+//! Timestamps and the injectable clock.
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -6,27 +6,27 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use jiff::fmt::temporal::Pieces;
 use serde::{Deserialize, Serialize};
 
-/// A moment in UTC, in nanoseconds since 1970. Covers the years 1677 to 2262.
+/// A UTC time in nanoseconds since 1970. Covers the years 1677 to 2262.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Timestamp(pub i64);
 
-/// How people write that something never ends, and how an end is shown that no stamp can tell.
+/// The conventional "never expires" date, also displayed for expiry times beyond the representable range.
 const NEVER: &str = "9999-12-31T23:59:59Z";
 
 const SECOND: i64 = 1_000_000_000;
 const DAY: i64 = 86_400 * SECOND;
 
-/// How many fractional digits the text of a moment has.
+/// Number of fractional digits in a formatted timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fraction {
-    /// As many as it needs, at most nine; none for a whole second.
+    /// As many as needed, up to nine; none for a whole second.
     Shortest,
-    /// Always three, rounded down: every text has 24 bytes, and texts sort as moments do.
+    /// Always three, rounded down. The text is always 24 bytes and sorts chronologically.
     Millis,
 }
 
 impl Timestamp {
-    /// The last moment there is. What ends later ends then.
+    /// The latest representable time. Later expiry times are clamped to it.
     pub const MAX: Self = Self(i64::MAX);
 
     /// Whole seconds since 1970, rounded down.
@@ -34,13 +34,13 @@ impl Timestamp {
         self.0.div_euclid(SECOND)
     }
 
-    /// The moment `seconds` later (earlier if negative), held within the representable range.
+    /// Adds `seconds` (which may be negative), saturating at the representable range.
     #[must_use]
     pub const fn plus_seconds(self, seconds: i64) -> Self {
         Self(self.0.saturating_add(seconds.saturating_mul(SECOND)))
     }
 
-    /// The nearest whole second, for arithmetic that Vault does on rounded stamps.
+    /// Rounds to the nearest second, to match Vault's arithmetic on rounded timestamps.
     #[must_use]
     pub const fn rounded_to_second(self) -> Self {
         let shifted = self.0.saturating_add(SECOND / 2);
@@ -52,7 +52,8 @@ impl Timestamp {
         self.to_string()
     }
 
-    /// Appends RFC 3339 in UTC, ending in `Z`. Nothing is allocated besides: records and answers show several of these.
+    /// Appends RFC 3339 in UTC, ending in `Z`. Avoids temporary allocations, since records and responses contain
+    /// several timestamps.
     pub fn write_rfc3339(self, out: &mut Vec<u8>, fraction: Fraction) {
         let in_day = self.0.rem_euclid(DAY);
         let (year, month, day) = date(self.0.div_euclid(DAY));
@@ -81,13 +82,13 @@ impl Timestamp {
         out.push(b'Z');
     }
 
-    /// Reads RFC 3339 with any offset; `None` if the text is not one or outside the range.
+    /// Parses RFC 3339 with any offset. Returns `None` if the text is invalid or out of range.
     pub fn parse_rfc3339(text: &str) -> Option<Self> {
         let parsed: jiff::Timestamp = text.parse().ok()?;
         i64::try_from(parsed.as_nanosecond()).ok().map(Self)
     }
 
-    /// Reads the end of something: RFC 3339 up to the year 9999. One that lies beyond the range is [`Timestamp::MAX`].
+    /// Parses an expiry time in RFC 3339, up to the year 9999. Times beyond the range become [`Timestamp::MAX`].
     pub fn parse_end(text: &str) -> Option<Self> {
         Self::parse_rfc3339(text).or_else(|| {
             let pieces = Pieces::parse(text).ok()?;
@@ -96,7 +97,7 @@ impl Timestamp {
         })
     }
 
-    /// The end of something as [`Timestamp::parse_end`] reads it.
+    /// Formats an expiry time; the inverse of [`Timestamp::parse_expiry`].
     pub fn end_rfc3339(self) -> String {
         if self == Self::MAX { NEVER.to_owned() } else { self.rfc3339() }
     }
@@ -125,18 +126,18 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Where the time comes from. One real clock is made in `main`; tests hold a [`ManualClock`].
+/// A source of the current time. `main` creates the real clock; tests use a [`ManualClock`].
 pub trait Clock: Send + Sync {
     /// The time now.
     fn now(&self) -> Timestamp;
 }
 
-/// A clock that moves only when told.
+/// A test clock that advances only when requested.
 #[derive(Debug)]
 pub struct ManualClock(AtomicI64);
 
 impl ManualClock {
-    /// A clock that stands at `start`.
+    /// Creates a clock set to `start`.
     pub const fn new(start: Timestamp) -> Self {
         Self(AtomicI64::new(start.0))
     }
@@ -166,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_trimmed_and_reads_back() {
+    fn rfc3339_is_trimmed_and_round_trips() {
         for (nanos, text) in [
             (0, "1970-01-01T00:00:00Z"),
             (1_500_000_000, "1970-01-01T00:00:01.5Z"),
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_may_lie_beyond_the_range() {
+    fn expiry_beyond_range_is_clamped() {
         for (text, end, shown) in [
             ("9999-12-31T23:59:59Z", Timestamp::MAX, "9999-12-31T23:59:59Z"),
             ("9999-12-31T23:59:59.999+02:00", Timestamp::MAX, "9999-12-31T23:59:59Z"),
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_with_milliseconds_have_one_length() {
+    fn millis_format_has_fixed_length() {
         for (nanos, text) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (-1, "1969-12-31T23:59:59.999Z"),
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn shortest_texts_have_the_digits_that_they_need() {
+    fn shortest_format_omits_trailing_zeros() {
         for (nanos, text) in [
             (0, "1970-01-01T00:00:00Z"),
             (10 * SECOND, "1970-01-01T00:00:10Z"),
@@ -223,9 +224,9 @@ mod tests {
     }
 
     proptest! {
-        /// `Display` has the calendar of another library.
+        /// `Display` uses jiff, which serves as the reference implementation.
         #[test]
-        fn the_calendar_is_the_gregorian_one(nanos: i64, seconds in -9_000_000_000i64..9_000_000_000) {
+        fn formatting_matches_jiff(nanos: i64, seconds in -9_000_000_000i64..9_000_000_000) {
             for at in [Timestamp(nanos), Timestamp(seconds * SECOND)] {
                 prop_assert_eq!(written(at, Fraction::Shortest), at.to_string());
                 let millis = Timestamp(at.0 - at.0.rem_euclid(1_000_000));

@@ -1,42 +1,42 @@
-//! What few events have: members about a decision, a grant, a rotation, an outgoing request.
+//! Rarely used event fields: decisions, grants, rotations and outgoing requests.
 
 use std::borrow::Cow;
 
-/// Members that do not apply are `None` or empty, and absent from the record. Ids are no secrets; times are in seconds unless
-/// a name says otherwise.
+/// Optional event fields. `None` and empty fields are omitted from the record. IDs are not secret, and durations are in
+/// seconds unless the name says otherwise.
 #[derive(Clone, Default, Debug)]
 pub struct Details<'a> {
     /// Environment of the resource: `prod` …
     pub environment: Option<Cow<'a, str>>,
-    /// The caller's id of what the request belongs to.
+    /// Caller-supplied correlation ID.
     pub correlation_id: Option<Cow<'a, str>>,
-    /// Trace of the request (W3C Trace Context).
+    /// Trace ID (W3C Trace Context).
     pub trace_id: Option<Cow<'a, str>>,
-    /// Its part of the trace.
+    /// Span ID within the trace.
     pub span_id: Option<Cow<'a, str>>,
-    /// The run of a workflow that asked.
+    /// The workflow run that made the request.
     pub workflow_run_id: Option<Cow<'a, str>>,
     /// The step of the workflow.
     pub node_id: Option<Cow<'a, str>>,
-    /// The system that the step is for.
+    /// The system that the step targets.
     pub system_id: Option<Cow<'a, str>>,
     /// The cluster that the request came from.
     pub source_cluster: Option<Cow<'a, str>>,
-    /// What kind of program sent it: `browser`, `cli`, `sdk` …
+    /// Kind of client: `browser`, `cli`, `sdk` …
     pub user_agent_class: Option<&'static str>,
-    /// What the secret is wanted for.
+    /// The stated purpose for accessing the secret.
     pub purpose_of_use: Option<Cow<'a, str>>,
-    /// The resource's name with its tenant, in the form that has the reference.
+    /// The resource's ARN, including its tenant, in the form that uses the reference.
     pub resource_arn: Option<Cow<'a, str>>,
     /// How sensitive the resource is, from 0 to 4.
     pub classification: Option<u8>,
-    /// The decision (`ev_…`).
+    /// Decision ID (`ev_…`).
     pub decision_id: Option<Cow<'a, str>>,
-    /// The policies that decided.
+    /// Version of the policies that were evaluated.
     pub policy_version: Option<Cow<'a, str>>,
-    /// The rules that made the decision.
+    /// The rules that determined the decision.
     pub determining: Vec<Cow<'a, str>>,
-    /// What the decision demands.
+    /// The decision's obligations.
     pub obligations: Vec<Obligation<'a>>,
     /// The grant that was issued or used.
     pub grant: Option<GrantUse<'a>>,
@@ -48,13 +48,13 @@ pub struct Details<'a> {
     pub break_glass: Option<BreakGlass<'a>>,
     /// The rotation.
     pub rotation: Option<RotationStep<'a>>,
-    /// How long the decision took, in microseconds.
+    /// Policy decision latency in microseconds.
     pub pdp_us: Option<u64>,
-    /// How long the provider took, in microseconds.
+    /// Provider latency in microseconds.
     pub provider_us: Option<u64>,
-    /// How long the replicated log took, in microseconds.
+    /// Raft latency in microseconds.
     pub raft_us: Option<u64>,
-    /// One of so many such events is recorded.
+    /// Sampling rate: one in this many such events is recorded.
     pub sample_rate: Option<u64>,
 }
 
@@ -89,29 +89,29 @@ impl Details<'static> {
     };
 }
 
-/// A demand of a decision.
+/// An obligation attached to a decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Obligation<'a> {
-    /// Its id.
+    /// Obligation ID.
     pub id: Cow<'a, str>,
-    /// What is demanded.
+    /// Obligation name.
     pub name: Cow<'a, str>,
     /// Whether it was met.
     pub status: &'static str,
 }
 
-/// A grant, as it is after the event.
+/// The state of a grant after the event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GrantUse<'a> {
     /// `gr_…`
     pub id: Cow<'a, str>,
     /// Uses so far.
     pub uses: u64,
-    /// Uses that it allows; `None` for any number.
+    /// Maximum number of uses; `None` for unlimited.
     pub max_uses: Option<u64>,
-    /// Seconds that it holds.
+    /// TTL in seconds.
     pub ttl_s: u64,
-    /// The request that issued it with others.
+    /// The batch request that issued the grant.
     pub batch_id: Option<Cow<'a, str>>,
 }
 
@@ -120,26 +120,26 @@ pub struct GrantUse<'a> {
 pub struct LeaseLife<'a> {
     /// `ls_…`
     pub id: Cow<'a, str>,
-    /// Seconds that it holds.
+    /// TTL in seconds.
     pub ttl_s: u64,
-    /// Whether it can be prolonged.
+    /// Whether the lease can be renewed.
     pub renewable: bool,
 }
 
-/// An emergency access. Its reason is kept with it, not here.
+/// An emergency access. The reason is stored with the access request, not in the audit log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BreakGlass<'a> {
     /// `bg_…`
     pub id: Cow<'a, str>,
     /// The ticket.
     pub ticket_id: Option<Cow<'a, str>>,
-    /// How many approved.
+    /// Number of approvals.
     pub approvals: u64,
     /// SHA-256 of the reason.
     pub reason_sha256: Option<[u8; 32]>,
 }
 
-/// Where a rotation stands.
+/// The current step of a rotation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RotationStep<'a> {
     /// `rot_…`
@@ -152,7 +152,7 @@ pub struct RotationStep<'a> {
     pub step: &'static str,
 }
 
-/// A request to another system that a secret was used in. It has no query, header or body.
+/// An outgoing request that used a secret. Its query, headers and body are never recorded.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Egress<'a> {
     /// `ex_…`
@@ -163,25 +163,25 @@ pub struct Egress<'a> {
     pub destination: Cow<'a, str>,
     /// `public` or `private`.
     pub ip_class: Option<&'static str>,
-    /// Verb of the request.
+    /// Request method.
     pub method: Option<&'static str>,
-    /// The part of the path that the rule names.
+    /// The part of the path that the rule specifies.
     pub path_template: Option<Cow<'a, str>>,
     /// The rules that allowed it.
     pub rules: Vec<Cow<'a, str>>,
-    /// The secrets and where they stood.
+    /// The secrets used and their placements.
     pub slots: Vec<Slot<'a>>,
-    /// Status of the answer.
+    /// Response status.
     pub status: Option<u64>,
     /// Bytes received.
     pub bytes_in: Option<u64>,
     /// Bytes sent.
     pub bytes_out: Option<u64>,
-    /// Places of the answer that were blackened.
+    /// Number of redactions in the response.
     pub redactions: Option<u64>,
     /// Version of TLS.
     pub tls_version: Option<&'static str>,
-    /// How long it took, in microseconds.
+    /// Duration in microseconds.
     pub duration_us: Option<u64>,
     /// The decisions that permitted it.
     pub decision_ids: Vec<Cow<'a, str>>,
@@ -198,6 +198,6 @@ pub struct Slot<'a> {
     pub pointer_ref: Option<Cow<'a, str>>,
     /// Version of the secret.
     pub kv_version: Option<u64>,
-    /// Where it stood: `header`, `body` …
+    /// Placement in the request: `header`, `body` …
     pub placement: &'static str,
 }

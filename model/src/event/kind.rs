@@ -1,16 +1,17 @@
-//! The kinds of events: a closed list.
+//! The closed set of audit event kinds.
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
-        /// What happened. The names are those of the audit schema; `TOKEN_…`, `WRAP_…` and `SYS_READ` are additions
-        /// for operations that only Vault clients have. Policies and mounts are `SYS_CONFIG`, with `change` saying which.
+        /// The kind of an audit event. Names follow the audit schema; `TOKEN_…`, `WRAP_…` and `SYS_READ` are additions
+        /// for operations specific to Vault clients. Policy and mount changes are `SYS_CONFIG`, distinguished by
+        /// `change`.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum EventKind {
             $($(#[$doc])* $variant,)*
         }
 
         impl EventKind {
-            /// Every kind, in reading order.
+            /// All kinds, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// The kind's name in a record.
@@ -24,33 +25,33 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// A login that succeeded.
+    /// A login succeeded.
     AuthSuccess = "AUTH_SUCCESS",
-    /// A credential that was refused, or missing.
+    /// A credential was rejected or missing.
     AuthFailure = "AUTH_FAILURE",
-    /// A one-time thing used twice.
+    /// A single-use value was used again.
     ReplayDetected = "REPLAY_DETECTED",
-    /// A credential came from another sender than the one it is bound to.
+    /// A credential was presented by a sender other than the one it is bound to.
     BindingDrift = "BINDING_DRIFT",
-    /// A write came again with its caller's id, and was answered from what is remembered of it: nothing was changed.
+    /// A write was repeated with the same idempotency key. The stored response was returned and nothing changed.
     RequestRepeated = "REQUEST_REPEATED",
     /// A request across tenants.
     TenantViolation = "TENANT_VIOLATION",
-    /// A request line, path or body that is not well formed.
+    /// A request line, path or body was malformed.
     UriRejected = "URI_REJECTED",
-    /// An effect on a secret is about to happen.
+    /// An operation on a secret is about to run.
     SecretIntent = "SECRET_INTENT",
     /// A secret was read or used.
     SecretPermit = "SECRET_PERMIT",
-    /// A read or use was refused.
+    /// A read or use was denied.
     SecretDeny = "SECRET_DENY",
     /// A permitted operation on a secret failed.
     SecretError = "SECRET_ERROR",
-    /// A secret came into being.
+    /// A secret was created.
     SecretCreated = "SECRET_CREATED",
     /// A version was written.
     VersionCreated = "VERSION_CREATED",
-    /// An alias points elsewhere.
+    /// An alias was moved to another version.
     AliasMoved = "ALIAS_MOVED",
     /// A version changed its status.
     VersionStatusChanged = "VERSION_STATUS_CHANGED",
@@ -58,13 +59,13 @@ kinds! {
     SecretDeleted = "SECRET_DELETED",
     /// A soft deletion was undone.
     SecretUndeleted = "SECRET_UNDELETED",
-    /// A version's key material is gone.
+    /// A version's key material was destroyed.
     VersionDestroyed = "VERSION_DESTROYED",
     /// Metadata was read.
     MetadataRead = "METADATA_READ",
     /// Metadata was changed.
     MetadataChanged = "METADATA_CHANGED",
-    /// A secret belongs to another team.
+    /// A secret was transferred to another team.
     OwnerChanged = "OWNER_CHANGED",
     /// Names were listed.
     Listed = "LISTED",
@@ -74,61 +75,61 @@ kinds! {
     GrantUsed = "GRANT_USED",
     /// A grant was revoked.
     GrantRevoked = "GRANT_REVOKED",
-    /// A grant does not hold until it is decided anew.
+    /// A grant was suspended pending a new decision.
     GrantSuspended = "GRANT_SUSPENDED",
-    /// A suspended grant holds again.
+    /// A suspended grant was resumed.
     GrantResumed = "GRANT_RESUMED",
-    /// A credential was made for a time.
+    /// A leased credential was issued.
     LeaseIssued = "LEASE_ISSUED",
-    /// Its time was prolonged.
+    /// A lease was renewed.
     LeaseRenewed = "LEASE_RENEWED",
-    /// It was taken back.
+    /// A lease was revoked.
     LeaseRevoked = "LEASE_REVOKED",
-    /// It could not be taken back.
+    /// Revoking a lease failed.
     LeaseRevokeFailed = "LEASE_REVOKE_FAILED",
     /// A secret is about to be used in a request to another system.
     EgressIntent = "EGRESS_INTENT",
-    /// What became of such a request.
+    /// The result of an outgoing request.
     EgressResult = "EGRESS_RESULT",
-    /// The other system sent the secret back.
+    /// The remote system echoed the secret in its response.
     EgressEcho = "EGRESS_ECHO",
     /// Emergency access was requested.
     BreakGlassRequested = "BREAK_GLASS_REQUESTED",
-    /// It was approved.
+    /// Emergency access was approved.
     BreakGlassApproved = "BREAK_GLASS_APPROVED",
-    /// It was rejected.
+    /// Emergency access was rejected.
     BreakGlassRejected = "BREAK_GLASS_REJECTED",
-    /// Nobody approved it in time.
+    /// An emergency access request expired without approval.
     BreakGlassLapsed = "BREAK_GLASS_LAPSED",
-    /// A secret was read by it.
+    /// A secret was read using emergency access.
     BreakGlassRead = "BREAK_GLASS_READ",
-    /// It ended.
+    /// Emergency access ended.
     BreakGlassClosed = "BREAK_GLASS_CLOSED",
-    /// Somebody else looked at what was done.
+    /// Emergency access was reviewed by another person.
     BreakGlassReviewed = "BREAK_GLASS_REVIEWED",
-    /// Nobody did in time.
+    /// The review of an emergency access is overdue.
     BreakGlassOverdue = "BREAK_GLASS_OVERDUE",
     /// A draft of a policy was written or edited.
     PolicyDrafted = "POLICY_DRAFTED",
-    /// It was submitted for approval.
+    /// A policy draft was submitted for approval.
     PolicySubmitted = "POLICY_SUBMITTED",
-    /// It was approved.
+    /// A policy draft was approved.
     PolicyApproved = "POLICY_APPROVED",
-    /// It was rejected.
+    /// A policy draft was rejected.
     PolicyRejected = "POLICY_REJECTED",
-    /// Its author withdrew it.
+    /// A policy draft was withdrawn by its author.
     PolicyWithdrawn = "POLICY_WITHDRAWN",
-    /// An approved policy is a draft again.
+    /// An approved policy was returned to draft.
     PolicyReturned = "POLICY_RETURNED",
-    /// It decides from now on.
+    /// A policy was activated.
     PolicyActivated = "POLICY_ACTIVATED",
-    /// The one before decides again.
+    /// A policy was rolled back to its previous version.
     PolicyRolledBack = "POLICY_ROLLED_BACK",
     /// The rotation of a secret began.
     RotationStarted = "ROTATION_STARTED",
-    /// A part of the callers gets the new version.
+    /// The new version is served to a subset of callers.
     RotationCanary = "ROTATION_CANARY",
-    /// All callers get it.
+    /// The new version is served to all callers.
     RotationPromoted = "ROTATION_PROMOTED",
     /// The old version is retired.
     RotationCompleted = "ROTATION_COMPLETED",
@@ -138,19 +139,19 @@ kinds! {
     RotationAborted = "ROTATION_ABORTED",
     /// The rotation failed.
     RotationFailed = "ROTATION_FAILED",
-    /// Nobody could decide.
+    /// The policy decision point was unavailable.
     PdpUnavailable = "PDP_UNAVAILABLE",
-    /// What keeps the secret gave an error.
+    /// The secret's provider returned an error.
     ProviderError = "PROVIDER_ERROR",
-    /// One operation of a request that has several.
+    /// One operation of a bulk request.
     BulkItem = "BULK_ITEM",
-    /// A request with several operations, each of which has a record of its own.
+    /// A bulk request. Each operation has its own record.
     Bulk = "BULK",
     /// A token was issued.
     TokenIssued = "TOKEN_ISSUED",
     /// A token's properties were looked up.
     TokenRead = "TOKEN_READ",
-    /// A token's life was prolonged.
+    /// A token was renewed.
     TokenRenewed = "TOKEN_RENEWED",
     /// A token was revoked, with its children.
     TokenRevoked = "TOKEN_REVOKED",
@@ -158,23 +159,23 @@ kinds! {
     WrapIssued = "WRAP_ISSUED",
     /// A wrapping token was looked up.
     WrapRead = "WRAP_READ",
-    /// A wrapped response was taken out.
+    /// A wrapped response was unwrapped.
     WrapConsumed = "WRAP_CONSUMED",
-    /// It was asked what references stand for.
+    /// Audit references were resolved.
     AuditResolve = "AUDIT_RESOLVE",
     /// Records were exported.
     AuditExport = "AUDIT_EXPORT",
-    /// An intent without an outcome was closed at start.
+    /// An intent without an outcome was closed at startup.
     AuditGap = "AUDIT_GAP",
-    /// A signed statement about the stream so far.
+    /// A signed checkpoint of the stream.
     AuditCheckpoint = "AUDIT_CHECKPOINT",
-    /// How many events were left out by sampling.
+    /// A count of the events omitted by sampling.
     AuditRollup = "AUDIT_ROLLUP",
     /// The node started.
     SysStart = "SYS_START",
     /// The node was sealed.
     SysSeal = "SYS_SEAL",
-    /// The node was unsealed, or a share was given.
+    /// The node was unsealed, or an unseal share was submitted.
     SysUnseal = "SYS_UNSEAL",
     /// Mounts, policies, keyring or settings were changed; `change` says which.
     SysConfig = "SYS_CONFIG",

@@ -1,16 +1,16 @@
-//! Secret URIs as resource names with their tenant: `auth:v1:resource:secret:acme/openbao+kv2/secret:app/api#token`.
+//! Secret URIs as tenant-qualified ARNs: `auth:v1:resource:secret:acme/openbao+kv2/secret:app/api#token`.
 
 use super::{Form, SecretUri, UriError};
 
 const LEAD: &str = "auth:v1:resource:secret:";
-/// The longest tenant, in octets.
+/// Maximum tenant name length in bytes.
 const TENANT_BYTES_MAX: usize = 63;
 
 impl SecretUri {
-    /// The resource name of this secret of `tenant`.
+    /// Returns the ARN of this secret in `tenant`.
     ///
     /// # Errors
-    /// [`UriError::InvalidArn`]: a folder and a pattern have none, nor has a tenant whose name is not well formed.
+    /// [`UriError::InvalidArn`] for a folder, a pattern or a malformed tenant name.
     pub fn to_arn(&self, tenant: &str) -> Result<String, UriError> {
         let text = self.to_string();
         let parts = text.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.split_once('/')?)));
@@ -22,10 +22,10 @@ impl SecretUri {
         }
     }
 
-    /// The tenant and the URI that a resource name stands for.
+    /// Parses an ARN into its tenant and URI.
     ///
     /// # Errors
-    /// [`UriError::InvalidArn`], also for a name that is not canonical.
+    /// [`UriError::InvalidArn`] if it is malformed or not canonical.
     pub fn from_arn(arn: &str) -> Result<(&str, Self), UriError> {
         let read = || {
             let (namespace, rest) = arn.strip_prefix(LEAD)?.split_once(':')?;

@@ -1,15 +1,15 @@
-//! Who can keep secrets, and how schemes name them.
+//! Secret providers and their URI schemes.
 
 use super::UriError;
 use crate::Id;
 
-/// A provider. New ones come with a release, not by configuration.
+/// A secret provider. The set is fixed per release and not configurable.
 #[derive(Debug)]
 pub(super) struct Provider {
     pub(super) name: &'static str,
-    /// The first one is meant where an older program names none.
+    /// Supported engines. The first is the default for legacy URIs.
     engines: &'static [&'static str],
-    /// Whether versions have names of their own, beside `current`.
+    /// Whether aliases other than `current` are supported.
     pub(super) has_aliases: bool,
 }
 
@@ -22,10 +22,10 @@ const PROVIDERS: [Provider; 5] = [
 ];
 
 impl Provider {
-    /// The provider and the engine that a scheme names. `legacy`: the engine may be missing.
+    /// Parses a scheme into its provider and engine. If `legacy`, the engine may be omitted.
     ///
     /// # Errors
-    /// It is no scheme, or one that nobody has.
+    /// The scheme is malformed or unsupported.
     pub(super) fn of_scheme(scheme: &str, legacy: bool) -> Result<(&'static Self, Option<&'static str>), UriError> {
         if scheme.bytes().any(|b| b.is_ascii_uppercase()) {
             return Err(UriError::SchemeNotLowercase);
@@ -48,10 +48,10 @@ impl Provider {
     }
 }
 
-/// The URI that is meant by a pointer as older programs write it: `file:<name>:<entry>` or `db:credentials:<uuid>`.
+/// Converts a legacy pointer (`file:<name>:<entry>` or `db:credentials:<uuid>`) to a URI.
 ///
 /// # Errors
-/// It is no pointer, or `legacy` does not allow one.
+/// The text is not a legacy pointer, or `legacy` is false.
 pub(super) fn pointer(text: &str, legacy: bool) -> Result<String, UriError> {
     let pointer = text.split_once(':').filter(|(kind, _)| matches!(*kind, "file" | "db"));
     let (kind, rest) = pointer.ok_or(UriError::Malformed)?;

@@ -1,13 +1,16 @@
-//! Which mounts a tenant may use.
+//! Tenant restrictions on mounts.
 
 use super::{SecretUri, UriError, check_mount};
 
 impl SecretUri {
-    /// Checks that the URI's mount is one of those that the caller's tenant may use. `None`: there is no tenant, or none
-    /// whose mounts are known. This comes before any policy, and says the same of a foreign mount and of one that is missing.
+    /// Checks that the caller's tenant may use the URI's mount. `allowed_mounts` is `None` if there is no tenant or its
+    /// mounts are unknown.
+    ///
+    /// This runs before any policy, and returns the same error for another tenant's mount as for a missing one.
     ///
     /// # Errors
-    /// [`UriError::TenantMountMismatch`]; [`UriError::TenantUnresolved`] also if the list has an entry that is no mount.
+    /// [`UriError::TenantMountMismatch`], or [`UriError::TenantUnresolved`] if the list is `None` or has an invalid
+    /// mount name.
     pub fn check_tenant(&self, allowed_mounts: Option<&[&str]>) -> Result<(), UriError> {
         let allowed = allowed_mounts.filter(|mounts| mounts.iter().all(|mount| check_mount(mount).is_ok()));
         let allowed = allowed.ok_or(UriError::TenantUnresolved)?;

@@ -1,11 +1,11 @@
-//! Octets of a URI: which may stand as they are, which as an escape, and which not at all.
+//! URI character rules: which bytes are literal, which must be percent-encoded and which are forbidden.
 
 use super::UriError;
 
-/// The longest segment or key as it is written, in octets.
+/// Maximum length of an encoded segment or key, in bytes.
 const SEGMENT_BYTES_MAX: usize = 128;
 
-/// Which part of a URI a text is.
+/// The URI component being checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Part {
     /// One segment of the path.
@@ -14,12 +14,12 @@ pub(super) enum Part {
     Key,
 }
 
-/// Whether an octet stands for itself in a segment or key.
+/// Whether a byte appears unescaped in a segment or key.
 const fn is_literal(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'@' | b':' | b'+' | b',' | b'=')
 }
 
-/// Octets that stand nowhere in a URI.
+/// Returns the error for a byte that is forbidden anywhere in a URI.
 pub(super) fn never(byte: u8) -> Option<UriError> {
     match byte {
         0..0x20 | 0x7f | b' ' | b'"' | b'<' | b'>' | b'\\' | b'^' | b'`' | b'|' => Some(UriError::IllegalCharacter),
@@ -62,7 +62,7 @@ pub(super) fn canonical(written: &str, part: Part, out: &mut String) -> Result<(
     if part == Part::Segment && climbs { Err(illegal) } else { Ok(()) }
 }
 
-/// Whether an octet may and has to be written as an escape.
+/// Checks that a byte is allowed and requires escaping.
 fn check_escaped(octet: u8, illegal: UriError) -> Result<(), UriError> {
     match octet {
         0x80.. => Err(UriError::NonAscii),
@@ -83,8 +83,8 @@ fn push_escape(octet: u8, out: &mut String) {
     out.push(char::from(DIGITS[usize::from(octet & 15)]));
 }
 
-/// Adds a path to `out` as a URI has it. What no URI covers is escaped in the same way, so that each path, whatever is in
-/// it, has a text of its own.
+/// Appends a percent-encoded path to `out`. Bytes that are not valid in a URI are escaped too, so every path has a
+/// unique encoding.
 pub fn escape(stored: &str, out: &mut String) {
     if stored.bytes().all(|b| is_literal(b) || b == b'/') {
         return out.push_str(stored);
@@ -94,7 +94,7 @@ pub fn escape(stored: &str, out: &mut String) {
     }
 }
 
-/// The path that [`escape`] wrote; `None` if it did not write this.
+/// Decodes the output of [`escape`]. Returns `None` for anything else.
 pub fn unescape(written: &str) -> Option<String> {
     let mut stored = Vec::with_capacity(written.len());
     let mut rest = written.bytes();

@@ -12,18 +12,18 @@ use crate::proto::{self, Message};
 use crate::spool::{ENTRY_BYTES_MAX, Spool, Writer};
 use crate::{Error, Foreign};
 
-/// The largest `state.bin`: what the size field of a tar header holds.
+/// Maximum size of `state.bin`, which is the limit of a tar header's size field.
 const STATE_BYTES_MAX: u64 = 8 << 30;
-/// The largest other member, and the most that may follow the last one.
+/// Maximum size of any other member, and of trailing data after the last one.
 const MEMBER_BYTES_MAX: u64 = 1 << 20;
-/// Most members. Vault writes four.
+/// Maximum number of members. Vault writes four.
 const MEMBERS_MAX: usize = 16;
 
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
-const NO_ENTRIES: Error = Error::Changed("state.bin is no row of entries");
+const NO_ENTRIES: Error = Error::Changed("state.bin is not a sequence of entries");
 
-/// What a whole file holds.
+/// The contents of a verified snapshot file.
 pub(crate) struct Archive {
     pub(crate) spool: Spool,
     pub(crate) index: u64,
@@ -39,7 +39,7 @@ pub(crate) fn read(mut stream: impl Read, name: &Path) -> Result<Archive, Error>
     if at(0, b"\x1f\x8b") {
         members(&mut MultiGzDecoder::new(whole), name)
     } else if at(257, b"ustar") {
-        // Some browsers unpack what they download.
+        // Some browsers decompress downloads.
         members(&mut BufReader::new(whole), name)
     } else if at(16, &0xed0c_daed_u32.to_le_bytes()) {
         Err(Foreign::Database.into())
@@ -98,9 +98,9 @@ fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
             sums = Some(String::from_utf8_lossy(&content).into_owned());
         }
     }
-    // The checksum of gzip stands at the very end.
+    // The gzip checksum is at the very end of the stream.
     if io::copy(&mut tar.into_inner().take(MEMBER_BYTES_MAX), &mut io::sink()).map_err(fault)? == MEMBER_BYTES_MAX {
-        return Err(Error::Changed("data follows its end"));
+        return Err(Error::Changed("it has trailing data"));
     }
     let (index, meta_sum) = meta.ok_or(Foreign::File)?;
     let ((spool, state_sum, taken), sums) = state.zip(sums).ok_or(Error::Cut)?;
@@ -117,16 +117,16 @@ fn members(stream: &mut dyn Read, name: &Path) -> Result<Archive, Error> {
 }
 
 fn index(meta: &[u8]) -> Result<u64, Error> {
-    let meta = Json::parse(meta).map_err(|_| Error::Changed("meta.json is no JSON object"))?;
+    let meta = Json::parse(meta).map_err(|_| Error::Changed("meta.json is not a JSON object"))?;
     if meta.has("keyward_backup") {
         return Err(Foreign::KeywardBackup.into());
     }
     meta.count("Index").ok().filter(|_| meta.has("Index")).ok_or(Foreign::File.into())
 }
 
-/// The `size` bytes of `state.bin`: each entry is a length, and a message of path and value.
+/// Reads the `size` bytes of `state.bin`: a sequence of length-prefixed messages, each with a path and a value.
 fn entries(state: &mut impl BufRead, size: u64, fault: &dyn Fn(io::Error) -> Error) -> Result<Spool, Error> {
-    // Consul writes the same archive around MessagePack, which begins with a map of this one name.
+    // Consul uses the same archive format with MessagePack content, which starts with a map holding this one key.
     if state.fill_buf().map_err(fault)?.starts_with(b"\x81\xa9LastIndex") {
         return Err(Foreign::Consul.into());
     }
@@ -144,7 +144,7 @@ fn entries(state: &mut impl BufRead, size: u64, fault: &dyn Fn(io::Error) -> Err
             return Err(Error::TooLarge { what: "bytes in one entry", limit: ENTRY_BYTES_MAX });
         }
         bytes.clear();
-        // The buffer grows with what arrives, not with what is announced.
+        // Grow the buffer with the data actually read, not the declared length.
         if state.by_ref().take(length).read_to_end(&mut bytes).map_err(fault)? as u64 != length {
             return Err(Error::Cut);
         }

@@ -1,4 +1,4 @@
-//! From a stored value to its plaintext: AES-256-GCM under the key of its term, and then maybe gzip or snappy.
+//! Decrypts stored values: AES-256-GCM under the key of the value's term, then optional gzip or snappy decompression.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -13,14 +13,14 @@ use crate::Error;
 use crate::json::Json;
 use crate::spool::ENTRY_BYTES_MAX;
 
-/// The entry that the root key opens.
+/// Path of the keyring entry, which the root key decrypts.
 pub(crate) const KEYRING: &str = "core/keyring";
 
 /// The keys of all terms.
 pub(crate) struct Keyring(BTreeMap<u64, Aes256Gcm>);
 
 impl Keyring {
-    /// `None` if `root` is not its key.
+    /// Decrypts the keyring. Returns `None` if `root` is the wrong key.
     pub(crate) fn unseal(root: &Secret<[u8; 32]>, sealed: &[u8]) -> Result<Option<Self>, Error> {
         let (_, body, bound_to) = parts(KEYRING, sealed)?;
         let Some(plaintext) = decrypt(root, body, bound_to) else { return Ok(None) };
@@ -40,7 +40,7 @@ impl Keyring {
             self.0.get(&term.into()).ok_or_else(|| Error::entry("is encrypted with a key that the keyring lacks"))?;
         let value = decrypt_with(cipher, body, bound_to)
             .ok_or_else(|| Error::entry("does not decrypt: it was changed or moved"))?;
-        // The letter alone could be the beginning of a text.
+        // Check the magic bytes too, since uncompressed text could start with the same letter.
         match value.expose().as_slice() {
             [b'G', packed @ ..] if packed.starts_with(b"\x1f\x8b") => unpack(flate2::bufread::GzDecoder::new(packed)),
             [b'S', packed @ ..] if packed.starts_with(b"\xff\x06\0\0sNaPpY") => {
@@ -51,13 +51,13 @@ impl Keyring {
     }
 }
 
-/// A key in base64.
+/// Decodes a base64 key.
 pub(crate) fn key(text: &str) -> Option<Secret<[u8; 32]>> {
     let bytes = Secret::new(STANDARD.decode(text).ok()?);
     bytes.expose().as_slice().try_into().ok().map(Secret::new)
 }
 
-/// Opens nonce, ciphertext and tag.
+/// Decrypts `body`, which is nonce, ciphertext and tag.
 pub(crate) fn decrypt(key: &Secret<[u8; 32]>, body: &[u8], bound_to: &[u8]) -> Option<SecretBytes> {
     decrypt_with(&Aes256Gcm::new(key.expose().into()), body, bound_to)
 }
@@ -82,7 +82,7 @@ fn parts<'a>(path: &'a str, sealed: &'a [u8]) -> Result<(u32, &'a [u8], &'a [u8]
     match sealed.split_first_chunk() {
         Some((term, [1, body @ ..])) => Ok((u32::from_be_bytes(*term), body, b"")),
         Some((term, [2, body @ ..])) => Ok((u32::from_be_bytes(*term), body, path.as_bytes())),
-        _ => Err(Error::entry("is not encrypted in a way that Vault knows")),
+        _ => Err(Error::entry("is not in a Vault encryption format")),
     }
 }
 

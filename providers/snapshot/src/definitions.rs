@@ -1,7 +1,7 @@
-//! Roles, users and settings of log-in methods, turned from the stored form into the one that the API takes.
+//! Converts the roles, users and settings of auth methods from their stored form to API request bodies.
 //!
-//! The fields of a [`Shape`] are always in the body, so that writing it over an earlier one takes back what was removed.
-//! Any other stored field is in the body when it is set: a restriction of a release that we do not know is not dropped.
+//! The fields of a [`Schema`] are always in the body, so that overwriting an earlier import clears removed values. Any
+//! other stored field is included if it is set, so that a restriction from an unknown release is not dropped.
 
 use keyward_model::SecretBytes;
 use serde_json::Value;
@@ -10,22 +10,25 @@ use self::Kind::{Flag, Number, Object, Seconds, Text, TextOr, Texts};
 use crate::json::Json;
 use crate::{Error, Items, Mount, Snapshot};
 
-/// What to write, and where, to make the same thing through Vault's API.
+/// The path and body of the Vault API write that recreates an object.
 #[derive(Debug)]
 pub struct Definition {
-    /// Below the mount: `config`, `role/NAME`, `certs/NAME`, `users/NAME`, or `roles/NAME` of `auth/token/`.
+    /// Path relative to the mount: `config`, `role/NAME`, `certs/NAME`, `users/NAME`, or `roles/NAME` for
+    /// `auth/token/`.
     pub path: String,
-    /// A JSON object with sorted names. It may hold secrets, such as `oidc_client_secret`.
+    /// A JSON object with sorted keys. It may contain secrets, such as `oidc_client_secret`.
     ///
-    /// It has every stored field that is set, also one that Keyward does not know: who ignores a field may drop a restriction.
+    /// It includes every stored field that is set, even those unknown to Keyward, because ignoring a field could drop a
+    /// restriction.
     pub body: SecretBytes,
 }
 
 impl Snapshot {
-    /// `config` and then the roles or certificates of a `jwt`, `oidc`, `kubernetes` or `cert` mount; the roles of `token`.
+    /// Returns `config` and then the roles or certificates of a `jwt`, `oidc`, `kubernetes` or `cert` mount, or the
+    /// roles of `token`.
     ///
-    /// Nothing for another type. Those of [`Snapshot::approles`] and [`Snapshot::users`] come with their credentials, and
-    /// a `cert` mount has [`Snapshot::crls`] besides.
+    /// Other types yield nothing. [`Snapshot::approles`] and [`Snapshot::users`] return definitions with their
+    /// credentials, and a `cert` mount also has [`Snapshot::crls`].
     pub fn definitions(&self, mount: &Mount) -> Items<'_, Definition> {
         let folder = &mount.folder;
         let (config, roles, shape) = match mount.kind.as_str() {
@@ -42,33 +45,33 @@ impl Snapshot {
     }
 }
 
-/// How one kind of entry is stored. All names are in snake case; stored ones are turned into that first.
+/// The stored fields of one kind of entry. All names are in snake case; stored names are converted first.
 pub(crate) struct Shape {
-    /// The API's path before the name.
+    /// API path prefix, to which the name is appended.
     path: &'static str,
     /// The fields that every release has, or whose default is not zero.
     fields: &'static [&'static [(&'static str, Kind)]],
-    /// A stored name, and the API's.
+    /// Pairs of stored name and API name.
     renamed: &'static [(&'static str, &'static str)],
-    /// Stored for the server's own use, or handed out beside the definition.
+    /// Fields that are internal to the server or returned separately from the definition.
     private: &'static [&'static str],
 }
 
 #[derive(Clone, Copy)]
 enum Kind {
     Text,
-    /// A text that Vault reads as this where it is empty.
+    /// A string, with the default that Vault uses if it is empty.
     TextOr(&'static str),
     Texts,
     Flag,
     Number,
     Seconds,
     Object,
-    /// The type of tokens, which Vault reads as this where it is `default`.
+    /// A token type, with the value that Vault substitutes for `default`.
     TokenType(&'static str),
 }
 
-/// Deprecated fields of roles, and their successors. One counts where its successor is not set.
+/// Deprecated role fields and their replacements. The old field applies only if the new one is unset.
 const DEPRECATED: &[(&str, &str)] = &[
     ("policies", "token_policies"),
     ("ttl", "token_ttl"),
@@ -78,10 +81,10 @@ const DEPRECATED: &[(&str, &str)] = &[
     ("num_uses", "token_num_uses"),
     ("bound_cidrs", "token_bound_cidrs"),
 ];
-/// Durations among the fields that are in a body only when they are set.
+/// Duration fields that are included only when set.
 const RARE_DURATIONS: &[&str] = &["ocsp_this_update_max_age"];
 
-/// What all roles say about their tokens.
+/// Token fields common to all roles.
 const TOKEN: &[(&str, Kind)] = &[
     ("token_bound_cidrs", Texts),
     ("token_explicit_max_ttl", Seconds),
@@ -89,7 +92,7 @@ const TOKEN: &[(&str, Kind)] = &[
     ("token_num_uses", Number),
     ("token_period", Seconds),
 ];
-/// What roles of log-in methods say besides.
+/// Additional token fields of auth method roles.
 const LOGIN: &[(&str, Kind)] = &[
     ("token_max_ttl", Seconds),
     ("token_policies", Texts),
@@ -289,7 +292,7 @@ impl Kind {
         Ok(match self {
             TextOr(default) if !stored.is_set(name) => default.into(),
             Text | TextOr(_) => stored.text(name)?.into(),
-            // Early releases stored some lists as one text with commas.
+            // Early releases stored some lists as a comma-separated string.
             Texts => match stored.text(name) {
                 Ok(text) => text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect(),
                 Err(_) => stored.texts(name)?.into(),
@@ -305,7 +308,7 @@ impl Kind {
     }
 }
 
-/// Fields without a name for JSON are stored under Go's: `AllowedDNSSANs`, `MaxTTL`.
+/// Converts keys to snake case. Fields without a JSON tag are stored under their Go names: `AllowedDNSSANs`, `MaxTTL`.
 fn in_snake_case(mut stored: Json) -> Json {
     let mut turned = Json::default();
     for name in stored.names() {

@@ -1,39 +1,39 @@
-//! Why a snapshot cannot be read. No message contains a key, a token or a value.
+//! Snapshot errors. Messages never contain keys, tokens or values.
 
 use std::path::PathBuf;
 
-/// Why a snapshot, or one item of it, cannot be read.
+/// Error reading a snapshot or one of its items.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file, or a file of the folder, cannot be read.
+    /// The snapshot file, or a file in the storage directory, cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The temporary file cannot be made, written or read.
-    #[error("cannot keep the encrypted entries in a temporary file: {0}; set TMPDIR to a folder with more room")]
+    /// The temporary file cannot be created, written or read.
+    #[error("cannot store the encrypted entries in a temporary file: {0}; set TMPDIR to a directory with more space")]
     Spool(std::io::Error),
-    /// It is something else.
+    /// The input is not a supported snapshot.
     #[error(transparent)]
     Foreign(#[from] Foreign),
-    /// The file ends too early.
-    #[error("the snapshot is cut off; copy it again, or take a new one")]
+    /// The file is truncated.
+    #[error("the snapshot is truncated; copy it again, or take a new one")]
     Cut,
-    /// The file is not as it was written; the text says what shows that.
+    /// The file was modified or is corrupt. The string describes the failed check.
     #[error("the snapshot was changed or damaged: {0}; copy it again, or take a new one")]
     Changed(&'static str),
-    /// A limit of the reader is passed.
-    #[error("the snapshot has more than {limit} {what}, which is the most that can be read")]
+    /// A reader limit was exceeded.
+    #[error("the snapshot has more than {limit} {what}, which is the supported maximum")]
     TooLarge {
-        /// What was counted.
+        /// The quantity that is limited.
         what: &'static str,
         /// The limit.
         limit: u64,
     },
-    /// The root key is kept by a service other than a transit server; the text is the seal's type.
+    /// The root key is protected by an auto-unseal service other than transit. The string is the seal type.
     #[error(
         "the snapshot is sealed by {0:?}, and recovery keys do not open it; move Vault to unseal keys with \
          `vault operator unseal -migrate` first, then take a new snapshot"
@@ -44,29 +44,31 @@ pub enum Error {
         "the snapshot is sealed by a transit server, and recovery keys do not open it; that server must unwrap its key"
     )]
     TransitSeal,
-    /// An unwrapped key was given for a seal of shares.
+    /// An unwrapped key was given for a Shamir seal.
     #[error("the snapshot is not sealed by a transit server; give its unseal keys")]
     NotTransit,
-    /// The key with this number, counted from one, is none.
+    /// The key at this position (starting at 1) is malformed.
     #[error(
         "unseal key {0} is neither 44 characters of base64 nor 64 or 66 of hex; check that it was copied completely"
     )]
     MalformedKey(usize),
-    /// Two keys, counted from one, are the same share.
+    /// The keys at these positions (starting at 1) are the same share.
     #[error("unseal keys {0} and {1} are the same share; give each share once")]
     DoubledKey(usize, usize),
     /// Fewer keys than the threshold.
     #[error("too few unseal keys: {given} given, {needed} are needed")]
     TooFewKeys {
-        /// How many were given.
+        /// Number of keys given.
         given: usize,
         /// The threshold.
         needed: usize,
     },
-    /// The keys are well formed, and do not open it.
-    #[error("the unseal keys do not open this snapshot; one is wrong, of another Vault, or of before or after a rekey")]
+    /// The keys are well-formed but do not decrypt the snapshot.
+    #[error(
+        "the unseal keys do not open this snapshot; one is mistyped, belongs to another Vault, or is from before or after a rekey"
+    )]
     WrongKeys,
-    /// What the transit server gave does not open it.
+    /// The key returned by the transit server does not decrypt the snapshot.
     #[error(
         "the key that the transit server unwrapped does not open this snapshot; check the server and the key's name"
     )]
@@ -82,28 +84,28 @@ pub enum Error {
          `vault operator unseal -migrate`, then take a new snapshot"
     )]
     SealWrapped,
-    /// One entry is not what its place demands.
+    /// An entry is missing or invalid.
     #[error("the stored entry {path:?} {problem}")]
     Entry {
-        /// Its path in Vault's storage. These hold hashes of tokens, never tokens.
+        /// The entry's path in Vault's storage. Paths may contain token hashes, but never tokens.
         path: String,
-        /// What is wrong, as the rest of a sentence.
+        /// The problem, phrased to follow the path in a sentence.
         problem: String,
     },
 }
 
-/// What was given in place of a snapshot.
+/// The kind of input that was given instead of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Foreign {
-    /// A file of no bytes.
+    /// An empty file.
     #[error("the file is empty; take a snapshot with `vault operator raft snapshot save FILE`")]
     Empty,
     /// One of Keyward's own backups.
     #[error("this is a backup of Keyward, not a snapshot of Vault; use `keyward operator restore`")]
     KeywardBackup,
-    /// What `consul snapshot save` writes.
+    /// The output of `consul snapshot save`.
     #[error(
-        "this is a snapshot of Consul; move Vault's data to file storage with `vault operator migrate`, and give that folder"
+        "this is a snapshot of Consul; move Vault's data to file storage with `vault operator migrate`, and pass that directory"
     )]
     Consul,
     /// `vault.db` or `raft.db`.
@@ -111,31 +113,31 @@ pub enum Foreign {
         "this is a database file of Vault's Raft storage; start Vault on it, and use `vault operator raft snapshot save FILE`"
     )]
     Database,
-    /// The folder that holds `vault.db`.
+    /// The directory that contains `vault.db`.
     #[error(
-        "this is the data folder of Vault's Raft storage; start Vault on it, and use `vault operator raft snapshot save FILE`"
+        "this is the data directory of Vault's Raft storage; start Vault on it, and use `vault operator raft snapshot save FILE`"
     )]
     RaftFolder,
-    /// Any other folder.
-    #[error("this folder has no core/_keyring; give the `path` of the `storage \"file\"` of an initialised Vault")]
+    /// Any other directory.
+    #[error("this directory has no core/_keyring; pass the `path` of the `storage \"file\"` of an initialised Vault")]
     Folder,
     /// Any other file.
-    #[error("this is no snapshot of Vault or OpenBao; take one with `vault operator raft snapshot save FILE`")]
+    #[error("this is not a Vault or OpenBao snapshot; take one with `vault operator raft snapshot save FILE`")]
     File,
 }
 
 impl Error {
-    /// What a decoder finds wrong with a value. Its caller adds the path with [`Error::at`].
+    /// Creates an error for an invalid entry. The caller adds the path with [`Error::at`].
     pub(crate) fn entry(problem: impl Into<String>) -> Self {
         Self::Entry { path: String::new(), problem: problem.into() }
     }
 
-    /// The field `name` is not of its type.
+    /// Creates an error for a field of the wrong type.
     pub(crate) fn field(name: impl std::fmt::Display) -> Self {
         Self::entry(format!("has an unreadable field {name}"))
     }
 
-    /// Names the entry, unless the error is about another one.
+    /// Sets the entry's path, unless the error already has one.
     pub(crate) fn at(mut self, place: &str) -> Self {
         if let Self::Entry { path, .. } = &mut self
             && path.is_empty()

@@ -1,4 +1,4 @@
-//! The folder of `file` storage: the entry `a/b` is the file `a/_b`, which holds `{"Value": base64}`.
+//! Reads a `file` storage directory. The entry `a/b` is the file `a/_b`, which contains `{"Value": base64}`.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -14,14 +14,14 @@ use crate::json::Json;
 use crate::spool::{ENTRY_BYTES_MAX, Spool, Writer};
 use crate::{Error, Foreign};
 
-/// All entries, and when the newest was written.
+/// Returns all entries and the modification time of the newest.
 pub(crate) fn read(root: &Path) -> Result<(Spool, Option<Timestamp>), Error> {
     let keyring = root.join("core/_keyring");
     if !keyring.try_exists().map_err(unreadable(&keyring))? {
         return Err(if root.join("vault.db").exists() { Foreign::RaftFolder } else { Foreign::Folder }.into());
     }
     let (mut spool, mut newest) = (Writer::new()?, None);
-    // What is still to be read, the next one last. The path of a folder ends with a slash, so entries come in their order.
+    // Stack of pending paths. Directory paths end with a slash, so entries are visited in sorted order.
     let mut waiting = children(root, b"")?;
     while let Some((path, place)) = waiting.pop() {
         if path.ends_with(b"/") {
@@ -36,9 +36,9 @@ pub(crate) fn read(root: &Path) -> Result<(Spool, Option<Timestamp>), Error> {
         {
             return Err(Error::TooLarge { what: "bytes in one entry", limit: ENTRY_BYTES_MAX });
         }
-        // A crash leaves empty files, which Vault takes for no entry.
+        // A crash can leave empty files, which Vault treats as absent.
         if !content.is_empty() {
-            let cut = || Error::entry("is cut off or damaged in its file").at(&String::from_utf8_lossy(&path));
+            let cut = || Error::entry("has a truncated or damaged file").at(&String::from_utf8_lossy(&path));
             spool.push(&path, &value(&content).ok_or_else(cut)?)?;
             newest = newest.max(Some(Timestamp(about.mtime_nsec()).plus_seconds(about.mtime())));
         }
@@ -46,13 +46,13 @@ pub(crate) fn read(root: &Path) -> Result<(Spool, Option<Timestamp>), Error> {
     Ok((spool.finish()?, newest))
 }
 
-/// The entries and folders in `folder`, whose path is `prefix`, in falling order.
+/// Lists the entries and subdirectories of `folder`, whose storage path is `prefix`, in descending order.
 fn children(folder: &Path, prefix: &[u8]) -> Result<Vec<(Vec<u8>, PathBuf)>, Error> {
     let mut found = Vec::new();
     for child in fs::read_dir(folder).map_err(unreadable(folder))? {
         let child = child.map_err(unreadable(folder))?;
         let (name, place) = (child.file_name(), child.path());
-        // The folder is often the root of a volume.
+        // The directory is often the root of a volume.
         if prefix.is_empty() && name == "lost+found" {
             continue;
         }
@@ -60,9 +60,9 @@ fn children(folder: &Path, prefix: &[u8]) -> Result<Vec<(Vec<u8>, PathBuf)>, Err
         if kind.is_dir() {
             found.push(([prefix, name.as_bytes(), b"/"].concat(), place));
         } else if kind.is_symlink() {
-            // To follow it could lead in circles, and to skip it could lose entries.
+            // Following a link could loop, and skipping it could lose entries.
             return Err(unreadable(&place)(std::io::Error::other(
-                "it is a symbolic link; copy the folder with `cp -rL`",
+                "it is a symbolic link; copy the directory with `cp -rL`",
             )));
         } else if let Some(name) = name.as_bytes().strip_prefix(b"_").filter(|name| kind.is_file() && !name.is_empty())
         {

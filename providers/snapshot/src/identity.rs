@@ -8,72 +8,72 @@ use crate::proto::Message;
 use crate::snapshot::or_error;
 use crate::{Error, Items, Snapshot};
 
-/// A person or a machine.
+/// An identity entity: a person or a machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entity {
-    /// What tokens, groups and policies know it by.
+    /// The ID that tokens, groups and policies refer to.
     pub id: String,
     /// Its name.
     pub name: String,
-    /// What operators noted.
+    /// Operator-defined metadata.
     pub metadata: BTreeMap<String, String>,
-    /// Count for all of its tokens.
+    /// Policies that apply to all of the entity's tokens.
     pub policies: Vec<String>,
-    /// Its tokens are refused.
+    /// Whether the entity's tokens are rejected.
     pub disabled: bool,
-    /// Entities that were merged into it; tokens may still name them.
+    /// Entities merged into this one. Tokens may still refer to them.
     pub merged_entity_ids: Vec<String>,
-    /// When it was made.
+    /// Creation time.
     pub created: Option<Timestamp>,
-    /// When it was changed last.
+    /// Last update time.
     pub updated: Option<Timestamp>,
-    /// With those of local mounts.
+    /// Aliases, including those of local mounts.
     pub aliases: Vec<Alias>,
 }
 
 /// A group of entities and other groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Group {
-    /// What other groups and policies know it by.
+    /// The ID that other groups and policies refer to.
     pub id: String,
     /// Its name.
     pub name: String,
-    /// A log-in method decides who is a member.
+    /// Whether membership is determined by an auth method.
     pub external: bool,
-    /// Count for all members.
+    /// Policies that apply to all members.
     pub policies: Vec<String>,
     /// The groups of which this one is a member.
     pub parent_group_ids: Vec<String>,
-    /// Its members; for an external group, as of their last log-in or renewal.
+    /// Member entities. For an external group, as of their last login or renewal.
     pub member_entity_ids: Vec<String>,
-    /// What operators noted.
+    /// Operator-defined metadata.
     pub metadata: BTreeMap<String, String>,
-    /// When it was made.
+    /// Creation time.
     pub created: Option<Timestamp>,
-    /// When it was changed last.
+    /// Last update time.
     pub updated: Option<Timestamp>,
-    /// Only an external group has one.
+    /// The group alias. Only external groups have one.
     pub alias: Option<Alias>,
 }
 
-/// The name of an entity or a group at one log-in method.
+/// The name of an entity or group in one auth method.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Alias {
     /// Its id.
     pub id: String,
-    /// The method's accessor. The method may have been removed since.
+    /// The auth method's accessor. The method may since have been disabled.
     pub mount_accessor: String,
-    /// The name there. For AppRole it is the role id.
+    /// The name within the auth method. For AppRole, this is the role ID.
     pub name: String,
-    /// What the method noted.
+    /// Metadata set by the auth method.
     pub metadata: BTreeMap<String, String>,
-    /// What operators noted.
+    /// Operator-defined metadata.
     pub custom_metadata: BTreeMap<String, String>,
-    /// The method is a local mount.
+    /// Whether the auth method is a local mount.
     pub local: bool,
-    /// When it was made.
+    /// Creation time.
     pub created: Option<Timestamp>,
-    /// When it was changed last.
+    /// Last update time.
     pub updated: Option<Timestamp>,
 }
 
@@ -110,7 +110,8 @@ impl Snapshot {
         })
     }
 
-    /// Who relies on Vault as an issuer of identity tokens: `role/NAME` and `client/NAME`, as below `identity/oidc/`.
+    /// Roles and clients that use Vault as an identity token issuer, as `role/NAME` and `client/NAME` under
+    /// `identity/oidc/`.
     pub fn oidc_consumers(&self) -> Items<'_, String> {
         let folders = self.builtin("identity").into_iter().flat_map(|mount| {
             [("oidc_tokens/roles/", "role"), ("oidc_provider/client/", "client")]
@@ -123,14 +124,14 @@ impl Snapshot {
 
     /// The aliases of local mounts, by the id of their entity.
     fn local_aliases(&self) -> Result<BTreeMap<String, Vec<Alias>>, Error> {
-        // Under an id that ends in `.tmp` a replica keeps its copy of an entity.
+        // IDs ending in `.tmp` hold a replica's copy of an entity.
         self.packed("packer/local-aliases/buckets/", |id, stored| {
             Ok((id.to_owned(), if id.ends_with(".tmp") { Vec::new() } else { aliases(stored)? }))
         })
         .collect()
     }
 
-    /// What `decode` makes of the id and the message of each item in the buckets below `folder`.
+    /// Calls `decode` with the ID and message of each item in the buckets under `folder`.
     fn packed<'a, T: Send + 'a>(
         &'a self,
         folder: &str,

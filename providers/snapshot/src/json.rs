@@ -1,6 +1,6 @@
-//! JSON objects as Go writes them, in custody. Errors name a field and never its value, which serde's would.
+//! JSON objects as written by Go, wiped on drop. Unlike serde's, errors name a field but never include its value.
 //!
-//! A field that is absent or `null` is zero or empty; one of another type is an error.
+//! An absent or `null` field reads as zero or empty; a field of the wrong type is an error.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +9,20 @@ use serde_json::{Map, Value};
 
 use crate::Error;
 
-/// Go's time that is not set.
+/// Prefix of Go's zero time.
 const NO_TIME: &str = "0001-01-01T";
 const SECOND: u64 = 1_000_000_000;
 
-/// An object whose texts are wiped when it is dropped.
+/// An object whose strings are wiped on drop.
 #[derive(Default)]
 pub(crate) struct Json(Map<String, Value>);
 
 impl Json {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        serde_json::from_slice(bytes).map(Self).map_err(|_| Error::entry("is no JSON object"))
+        serde_json::from_slice(bytes).map(Self).map_err(|_| Error::entry("is not a JSON object"))
     }
 
-    /// The text of the object, with sorted names.
+    /// Serialises the object with sorted keys.
     pub(crate) fn to_bytes(&self) -> Result<SecretBytes, Error> {
         let sorted: BTreeMap<_, _> = self.0.iter().collect();
         serde_json::to_vec(&sorted).map(Secret::new).map_err(|_| Error::entry("cannot be written as JSON"))
@@ -76,7 +76,7 @@ impl Json {
         self.get(name, |value| value.as_str().map(str::to_owned))
     }
 
-    /// `None` for an empty text.
+    /// Returns a string field as a secret, or `None` if it is empty.
     pub(crate) fn secret(&self, name: &str) -> Result<Option<Secret<String>>, Error> {
         Ok(Some(Secret::new(self.text(name)?)).filter(|text| !text.expose().is_empty()))
     }
@@ -107,18 +107,19 @@ impl Json {
         self.get(name, Value::as_f64)
     }
 
-    /// Nanoseconds as seconds, rounded up: a short limit must not become none. Vault takes a negative one for none.
+    /// Converts nanoseconds to seconds, rounding up so that a short limit does not become unlimited. Vault treats
+    /// negative values as unset.
     pub(crate) fn seconds(&self, name: &str) -> Result<u64, Error> {
         Ok(u64::try_from(self.number(name)?).unwrap_or(0).div_ceil(SECOND))
     }
 
-    /// The same where a negative one has a meaning.
+    /// Like `seconds`, for fields where a negative value is meaningful.
     pub(crate) fn signed_seconds(&self, name: &str) -> Result<i64, Error> {
         let nanoseconds = self.number(name)?;
         Ok(nanoseconds.unsigned_abs().div_ceil(SECOND).cast_signed() * nanoseconds.signum())
     }
 
-    /// One beyond what ours can tell becomes the last.
+    /// Parses a time field. Times beyond the representable range are clamped to the maximum.
     pub(crate) fn time(&self, name: &str) -> Result<Option<Timestamp>, Error> {
         self.get(name, |value| match value.as_str()? {
             text if text.starts_with(NO_TIME) => Some(None),
@@ -126,7 +127,7 @@ impl Json {
         })
     }
 
-    /// The API's name of a type of tokens, which is stored as a number.
+    /// Returns the API name of a token type, which is stored as a number.
     pub(crate) fn token_type(&self, name: &str) -> Result<&'static str, Error> {
         const TYPES: [&str; 5] = ["default", "service", "batch", "default-service", "default-batch"];
         let named = self.get(name, |value| match value {

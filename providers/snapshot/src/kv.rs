@@ -12,7 +12,7 @@ use crate::{Error, Items, Mount, Snapshot};
 /// A secret of KV 1.
 #[derive(Debug)]
 pub struct Kv1Secret {
-    /// Below the mount.
+    /// Path relative to the mount.
     pub path: String,
     /// The JSON object, as it was stored.
     pub value: SecretBytes,
@@ -23,65 +23,66 @@ pub struct Kv1Secret {
 pub struct Kv2Config {
     /// Zero means ten.
     pub max_versions: u32,
-    /// Every write must name the version that it replaces.
+    /// Whether every write requires check-and-set.
     pub cas_required: bool,
-    /// Seconds. Negative: versions are never deleted by time, whatever a secret says.
+    /// In seconds. If negative, versions are never deleted automatically, regardless of a secret's own setting.
     pub delete_version_after: i64,
-    /// OpenBao only: every change of metadata must name the one that it replaces.
+    /// OpenBao only: whether every metadata change requires check-and-set.
     pub metadata_cas_required: bool,
 }
 
-/// A secret of KV 2, with all versions that are kept.
+/// A KV 2 secret with all retained versions.
 #[derive(Debug)]
 pub struct Kv2Secret {
-    /// Below the mount, without `data/`.
+    /// Path relative to the mount, without `data/`.
     pub path: String,
     /// Zero where only metadata was written.
     pub current_version: u64,
-    /// As the API tells it: zero until a version was dropped.
+    /// As reported by the API: zero until a version has been pruned.
     pub oldest_version: u64,
-    /// When the secret was made.
+    /// Creation time.
     pub created: Option<Timestamp>,
-    /// When it was changed last.
+    /// Last update time.
     pub updated: Option<Timestamp>,
-    /// Zero means the mount's.
+    /// Zero means the mount's setting.
     pub max_versions: u32,
-    /// Every write must name the version that it replaces.
+    /// Whether every write requires check-and-set.
     pub cas_required: bool,
     /// Seconds.
     pub delete_version_after: i64,
-    /// What users noted.
+    /// User-defined metadata.
     pub custom_metadata: BTreeMap<String, String>,
-    /// Where the release notes it; OpenBao does not.
+    /// The last writer, if the release records it. OpenBao does not.
     pub last_updated_by: Option<Actor>,
     /// OpenBao only: counts changes of the metadata.
     pub metadata_version: u64,
-    /// OpenBao only: every change of metadata must name the one that it replaces.
+    /// OpenBao only: whether every metadata change requires check-and-set.
     pub metadata_cas_required: bool,
-    /// By rising number.
+    /// Versions in ascending order.
     pub versions: Vec<Kv2Version>,
 }
 
 /// A version of a secret.
 #[derive(Debug)]
 pub struct Kv2Version {
-    /// From one.
+    /// Version number, starting at 1.
     pub number: u64,
-    /// When it was written.
+    /// Creation time.
     pub created: Option<Timestamp>,
-    /// When it was deleted, or will be.
+    /// Past or scheduled deletion time.
     pub deletion: Option<Timestamp>,
     /// Its value was erased.
     pub destroyed: bool,
-    /// Where the release notes it; OpenBao does not.
+    /// The creator, if the release records it. OpenBao does not.
     pub created_by: Option<Actor>,
-    /// Where the release notes it; OpenBao does not.
+    /// The deleter, if the release records it. OpenBao does not.
     pub deleted_by: Option<Actor>,
-    /// The JSON object as it was stored, also of a deleted version. `None` if it was destroyed, or if Vault itself had lost it.
+    /// The stored JSON object, also for a deleted version. `None` if it was destroyed or is missing from Vault's
+    /// storage.
     pub value: Option<SecretBytes>,
 }
 
-/// Who changed a secret.
+/// The caller that changed a secret.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Actor {
     /// The token's display name.
@@ -90,12 +91,12 @@ pub struct Actor {
     pub operation: String,
     /// Empty for a token without an entity.
     pub entity_id: String,
-    /// What Vault counts clients by.
+    /// The ID that Vault uses for client counting.
     pub client_id: String,
 }
 
 impl Snapshot {
-    /// The secrets of a KV 1 mount. [`Snapshot::entries`] is their number.
+    /// The secrets of a KV 1 mount. [`Snapshot::entries`] returns their count.
     pub fn kv1_secrets(&self, mount: &Mount) -> Items<'_, Kv1Secret> {
         self.store.items(&mount.folder, |path, value| Ok(Kv1Secret { path: path.to_owned(), value }))
     }
@@ -146,12 +147,13 @@ impl Snapshot {
         }))
     }
 
-    /// The salt of the names of versions. A mount that is still turning from KV 1 into KV 2 is refused: secrets would be missed.
+    /// Returns the salt for version paths. Fails if the mount is still upgrading from KV 1 to KV 2, since secrets would
+    /// be missed.
     fn kv2_salt(&self, mount: &Mount, folder: &str) -> Result<Option<Secret<String>>, Error> {
         let upgrading = format!("{folder}upgrading");
         let done = self.store.get(&upgrading, |value| Message::parse(value.expose())?.flag(2))?;
         if done != Some(true) && self.entries(mount)? != self.store.count(folder)? {
-            return Err(Error::entry("says that the upgrade from KV 1 is not finished; take a snapshot after it")
+            return Err(Error::entry("shows that the upgrade from KV 1 is not finished; take a snapshot after it")
                 .at(&upgrading));
         }
         self.store.text(&format!("{folder}salt"))

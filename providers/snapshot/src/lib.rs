@@ -1,4 +1,4 @@
-//! Reads what HashiCorp Vault and OpenBao have stored: a Raft snapshot, or the folder of `file` storage. No network.
+//! Offline reader for HashiCorp Vault and OpenBao storage: a Raft snapshot or a `file` storage directory.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), keyward_snapshot::Error> {
@@ -15,14 +15,15 @@
 //! # }
 //! ```
 //!
-//! The entries wait, still encrypted, in a temporary file without a name. [`Items`] decrypt one item at a time, in the order of
-//! the stored paths, and can be asked for any number of times. An item that is an error does not end them.
+//! Entries are spooled, still encrypted, to an unnamed temporary file. [`Items`] iterators decrypt one item at a time,
+//! in storage path order, and can be requested any number of times. An error for one item does not end the iteration.
 //!
 //! Durations are whole seconds, and zero where none is set. A time that is not set is `None`.
 //!
-//! Reading order: `error`; `archive` and `folder` (the two containers), `spool` (where entries wait), `shares` and `sealed` (from unseal keys to
-//! the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two encodings), `snapshot`; then what is
-//! stored: `mounts`, `kv`, `system`, `tokens`, `definitions` and `logins`, `identity`.
+//! Reading order: `error`; `archive` and `folder` (the two containers), `spool` (temporary storage), `shares` and
+//! `sealed` (from unseal keys to the root key), `barrier` (from an entry to its plaintext), `proto` and `json` (the two
+//! encodings), `snapshot`; then the stored data: `mounts`, `kv`, `system`, `tokens`, `definitions` and `logins`,
+//! `identity`.
 
 mod error;
 

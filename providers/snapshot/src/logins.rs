@@ -1,4 +1,4 @@
-//! What log-in methods keep that their API does not take back: keys, hashes and revoked serial numbers.
+//! Auth method data that cannot be written back through Vault's API: keys, hashes and revoked serial numbers.
 
 use std::collections::BTreeMap;
 
@@ -20,38 +20,38 @@ pub struct AppRole {
     pub name: String,
     /// `role/NAME`, without the role id.
     pub definition: Definition,
-    /// What machines log in with.
+    /// The role ID used to log in.
     pub role_id: Secret<String>,
     /// The key, as text, of the HMAC-SHA-256 of its secret ids.
     pub hmac_key: Secret<String>,
-    /// Its secret ids are not replicated, and stand in folders of their own.
+    /// Whether its secret IDs are local (not replicated), and so stored under a separate prefix.
     local: bool,
-    /// Roles of early releases file their secret ids under the name as it was first written.
+    /// Roles from early releases index their secret IDs by the name in its original case.
     keeps_case: bool,
 }
 
-/// A secret id. One whose end has passed may still be stored.
+/// A secret ID. Expired ones may still be stored.
 #[derive(Debug)]
 pub struct SecretId {
     /// HMAC-SHA-256 of the secret id under [`AppRole::hmac_key`].
     pub hmac: Secret<[u8; 32]>,
-    /// Names it without giving its rights.
+    /// The accessor, which identifies the secret ID without granting access.
     pub accessor: String,
-    /// Uses that are left; zero for any number.
+    /// Remaining uses; zero for unlimited.
     pub num_uses: u64,
-    /// Seconds that it was made with.
+    /// TTL at creation, in seconds.
     pub ttl: u64,
-    /// When it was made.
+    /// Creation time.
     pub created: Option<Timestamp>,
-    /// When it was changed last.
+    /// Last update time.
     pub updated: Option<Timestamp>,
-    /// `None`: never.
+    /// Expiry time, or `None` if it never expires.
     pub end: Option<Timestamp>,
-    /// Goes into its tokens.
+    /// Metadata copied to the tokens it issues.
     pub metadata: BTreeMap<String, String>,
-    /// From where it may log in; empty for everywhere.
+    /// CIDRs allowed to log in; empty allows all.
     pub cidr_list: Vec<String>,
-    /// From where its tokens may be used; empty for what the role says.
+    /// CIDRs allowed to use its tokens; empty means the role's setting.
     pub token_bound_cidrs: Vec<String>,
 }
 
@@ -62,18 +62,18 @@ pub struct User {
     pub name: String,
     /// `users/NAME`, without a password.
     pub definition: Definition,
-    /// Such as `$2a$10$…`.
+    /// The password's bcrypt hash, such as `$2a$10$…`.
     pub bcrypt: Secret<String>,
 }
 
-/// A revocation list of the certificate method. Vault keeps its serial numbers and not its text, so it has no API form.
+/// A CRL of the `cert` auth method. Vault stores only its serial numbers, so it cannot be recreated through the API.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Crl {
     /// In lower case.
     pub name: String,
-    /// From where Vault fetched it, unless it was given as text.
+    /// The URL that Vault fetched it from, unless it was uploaded directly.
     pub url: Option<String>,
-    /// In decimal. Vault refuses a chain with any of them, whoever issued it.
+    /// Revoked serial numbers in decimal. Vault rejects a chain containing any of them, regardless of issuer.
     pub serials: Vec<String>,
 }
 
@@ -94,7 +94,7 @@ impl Snapshot {
         })
     }
 
-    /// The secret ids of one of them. Those that Vault has half removed, and refuses, are left out.
+    /// The secret IDs of `role`. Partially deleted ones, which Vault rejects, are omitted.
     pub fn secret_ids(&self, mount: &Mount, role: &AppRole) -> Items<'_, SecretId> {
         or_error(self.secret_ids_of(&mount.folder, role))
     }
@@ -111,7 +111,7 @@ impl Snapshot {
         })
     }
 
-    /// The revocation lists of a `cert` mount. Whoever takes over its certificates without them lets revoked ones in.
+    /// The CRLs of a `cert` mount. Migrating its certificates without them would accept revoked certificates.
     pub fn crls(&self, mount: &Mount) -> Items<'_, Crl> {
         self.store.objects(&format!("{}crls/", mount.folder), |name, mut stored| {
             let url = stored.take_object("cdp")?.map(|source| source.text("url")).transpose()?;

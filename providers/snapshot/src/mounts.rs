@@ -1,4 +1,4 @@
-//! The tables of secrets engines and log-in methods.
+//! The mount tables of secrets engines and auth methods.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,18 @@ use crate::Error;
 use crate::json::Json;
 use crate::snapshot::Store;
 
-/// A secrets engine or a log-in method.
+/// A secrets engine or an auth method.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mount {
-    /// With a slash at its end, and for a log-in method without `auth/`.
+    /// Mount path with a trailing slash, without `auth/` for an auth method.
     pub path: String,
     /// The type, such as `kv`, `pki`, `approle` or `oidc`.
     pub kind: String,
-    /// What the operator wrote about it.
+    /// Operator-defined description.
     pub description: String,
     /// Stays the same when the mount is moved.
     pub uuid: String,
-    /// What aliases and templated policies know it by.
+    /// The accessor that aliases and templated policies refer to.
     pub accessor: String,
     /// Such as `version` of KV.
     pub options: BTreeMap<String, String>,
@@ -25,19 +25,20 @@ pub struct Mount {
     pub local: bool,
     /// Vault Enterprise would wrap its entries with the seal.
     pub seal_wrap: bool,
-    /// Vault was removing or moving it, and served nothing from it.
+    /// Whether Vault was unmounting or moving it, and so not serving it.
     pub tainted: bool,
-    /// The release of its plugin, such as `v0.26.2+builtin`.
+    /// Plugin version, such as `v0.26.2+builtin`.
     pub plugin_version: String,
-    /// What `tune` sets.
+    /// Tunable settings.
     pub config: MountConfig,
-    /// Where its entries stand, with a slash at the end.
+    /// Storage prefix, with a trailing slash.
     pub(crate) folder: String,
-    /// The folder below that in which KV 2 keeps everything.
+    /// The folder under that prefix in which KV 2 stores its data.
     pub(crate) backend_uuid: String,
 }
 
-/// What `tune` sets. A TTL of zero means the server's, which stands in its configuration file and in no snapshot.
+/// Settings changed by `tune`. A zero TTL means the server default, which is in the configuration file and not in the
+/// snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MountConfig {
     /// Seconds.
@@ -50,28 +51,28 @@ pub struct MountConfig {
     pub token_type: &'static str,
     /// `unauth`, `hidden` or empty.
     pub listing_visibility: String,
-    /// Fields of requests that the audit shows in clear.
+    /// Request fields that the audit log does not hash.
     pub audit_non_hmac_request_keys: Vec<String>,
-    /// Fields of answers that the audit shows in clear.
+    /// Response fields that the audit log does not hash.
     pub audit_non_hmac_response_keys: Vec<String>,
     /// Headers that reach the plugin.
     pub passthrough_request_headers: Vec<String>,
     /// Headers that the plugin may set.
     pub allowed_response_headers: Vec<String>,
-    /// `None` where the server's settings hold.
+    /// `None` if the server's settings apply.
     pub user_lockout: Option<Lockout>,
 }
 
-/// When failed log-ins lock a user out. Zero means the server's setting.
+/// User lockout settings. Zero means the server default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lockout {
-    /// Failed log-ins.
+    /// Number of failed logins that trigger a lockout.
     pub threshold: u64,
     /// Seconds.
     pub duration: u64,
-    /// Seconds after which failures are forgotten.
+    /// Seconds after which the failure counter resets.
     pub counter_reset: u64,
-    /// Nobody is locked out.
+    /// Whether lockout is disabled.
     pub disabled: bool,
 }
 
@@ -82,13 +83,13 @@ impl Mount {
         matches!(self.kind.as_str(), "kv" | "generic").then_some(if second { 2 } else { 1 })
     }
 
-    /// Whether the server made it, and no operator.
+    /// Whether the server creates this mount itself.
     pub fn is_builtin(&self) -> bool {
         matches!(self.kind.as_str(), "system" | "identity" | "cubbyhole" | "token" | "agent_registry")
     }
 }
 
-/// The table `mounts` or `auth`, with its local part.
+/// Reads the `mounts` or `auth` table, including its local mounts.
 pub(crate) fn table(store: &Store, name: &str) -> Result<Vec<Mount>, Error> {
     let room = if name == "auth" { "auth" } else { "logical" };
     let mut mounts = Vec::new();
@@ -96,7 +97,7 @@ pub(crate) fn table(store: &Store, name: &str) -> Result<Vec<Mount>, Error> {
         let whole = store.json(&path, |mut table| {
             table.take_objects("entries")?.into_iter().map(|entry| mount(room, entry)).collect()
         })?;
-        // OpenBao stores each mount by itself.
+        // OpenBao stores each mount as a separate entry.
         let single =
             || store.objects(&format!("{path}/"), |_, entry| mount(room, entry)).collect::<Result<Vec<_>, _>>();
         mounts.extend(whole.map_or_else(single, Ok)?);

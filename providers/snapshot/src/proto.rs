@@ -1,6 +1,6 @@
-//! The wire format of protocol buffers, read in place: no plaintext is copied but what is asked for.
+//! Zero-copy reader for the protobuf wire format. Only the requested plaintext is copied.
 //!
-//! A field that is absent is zero or empty; one of another wire type is an error.
+//! An absent field reads as zero or empty; a field of the wrong wire type is an error.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use keyward_model::Timestamp;
 
 use crate::Error;
 
-/// Most values of one repeated field.
+/// Maximum number of values in a repeated field.
 const REPEATS_MAX: usize = 1 << 20;
 
-/// Bytes that are a row of whole fields.
+/// Bytes validated as a sequence of complete fields.
 #[derive(Default)]
 pub(crate) struct Message<'a>(&'a [u8]);
 
@@ -25,7 +25,7 @@ impl<'a> Message<'a> {
     pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, Error> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            field(&mut rest).ok_or_else(|| Error::entry("is no protocol buffer"))?;
+            field(&mut rest).ok_or_else(|| Error::entry("is not a valid protocol buffer"))?;
         }
         Ok(Self(bytes))
     }
@@ -66,12 +66,12 @@ impl<'a> Message<'a> {
         self.repeated(number, Self::parse)
     }
 
-    /// A map of texts.
+    /// Reads a string map.
     pub(crate) fn pairs(&self, number: u64) -> Result<BTreeMap<String, String>, Error> {
         self.messages(number)?.iter().map(|pair| Ok((pair.text(1)?, pair.text(2)?))).collect()
     }
 
-    /// A `Timestamp`. One beyond what ours can tell becomes the nearest.
+    /// Reads a `Timestamp`, clamped to the representable range.
     pub(crate) fn time(&self, number: u64) -> Result<Option<Timestamp>, Error> {
         let Some(time) = self.message(number)? else { return Ok(None) };
         Ok(Some(Timestamp(time.small(2)?.into()).plus_seconds(time.number(1)?.cast_signed())))
@@ -107,7 +107,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Takes a number of up to ten bytes from the front.
+/// Consumes a varint of up to ten bytes.
 pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {

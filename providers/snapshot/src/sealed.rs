@@ -1,4 +1,4 @@
-//! A snapshot whose file is checked and whose keys are not given yet.
+//! A snapshot that has been verified but not yet unsealed.
 
 use std::fmt;
 use std::fs::File;
@@ -21,24 +21,25 @@ use crate::{Error, Foreign, Snapshot, archive, folder, shares};
 const WRAPPED_ROOT_KEY: &str = "core/hsm/barrier-unseal-keys";
 const SEAL_CONFIG: &str = "core/seal-config";
 
-/// What keeps the root key.
+/// The seal that protects the root key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Seal {
-    /// Unseal keys: give them to [`Sealed::unseal`].
+    /// Unseal keys, to be passed to [`Sealed::unseal`].
     Shamir {
-        /// How many there are.
+        /// Total number of shares.
         shares: u8,
-        /// How many are needed.
+        /// Number of shares required.
         threshold: u8,
     },
-    /// The transit engine of another server, whose address and key name stand in Vault's configuration file only.
+    /// Another server's transit engine. Its address and key name are only in Vault's configuration file.
     Transit {
-        /// What `transit/decrypt/KEY` takes as `ciphertext`. Give its answer to [`Sealed::unseal_unwrapped`].
+        /// The `ciphertext` parameter for `transit/decrypt/KEY`. Pass the resulting plaintext to
+        /// [`Sealed::unseal_unwrapped`].
         ciphertext: String,
     },
 }
 
-/// A snapshot that is whole, and of a kind that can be read.
+/// An intact, supported snapshot that is still sealed.
 pub struct Sealed {
     spool: Arc<Spool>,
     seal: Seal,
@@ -48,10 +49,12 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// Reads a snapshot file, or the folder of a stopped Vault with `file` storage, to its end. It is not needed afterwards.
+    /// Reads a whole snapshot file, or the `file` storage directory of a stopped Vault. The source is not needed
+    /// afterwards.
     ///
     /// # Errors
-    /// All that shows without keys: the file is cut, changed or something else; namespaces, seal-wrapped entries, another seal.
+    /// Anything detectable without keys: a truncated, corrupt or unsupported file, namespaces, seal-wrapped entries or
+    /// an unsupported seal.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let unreadable = |source| Error::Read { path: path.to_owned(), source };
         let file = File::open(path).map_err(unreadable)?;
@@ -62,45 +65,47 @@ impl Sealed {
         Self::read(file, path)
     }
 
-    /// The same for a snapshot that comes as a stream. Errors call it `name`.
+    /// Like [`Sealed::open`], for a stream. Errors refer to it as `name`.
     ///
     /// # Errors
-    /// As [`Sealed::open`].
+    /// See [`Sealed::open`].
     pub fn read(stream: impl Read, name: &Path) -> Result<Self, Error> {
         let archive = archive::read(stream, name)?;
         Self::new(archive.spool, Some(archive.index), archive.taken)
     }
 
-    /// What keeps the root key.
+    /// Returns the seal that protects the root key.
     pub fn seal(&self) -> &Seal {
         &self.seal
     }
 
-    /// The cluster's name, where it stands in clear: OpenBao and older Vaults tell it only after [`Sealed::unseal`].
+    /// The cluster name, if stored unencrypted. For OpenBao and older Vaults it is available only after
+    /// [`Sealed::unseal`].
     pub fn cluster_name(&self) -> Option<&str> {
         self.cluster_name.as_deref()
     }
 
-    /// The last entry of the Raft log that is in it: greater in a later snapshot of the same cluster. A folder has none.
+    /// The last Raft index included, which is greater in later snapshots of the same cluster. `None` for a directory.
     pub fn raft_index(&self) -> Option<u64> {
         self.raft_index
     }
 
-    /// When the snapshot was taken, by the server's clock; for a folder, when its newest file was written. No entry is newer.
+    /// When the snapshot was taken, by the server's clock; for a directory, when its newest file was written. No entry
+    /// is newer.
     pub fn taken(&self) -> Option<Timestamp> {
         self.taken
     }
 
-    /// Opens it with unseal keys, each as [`check_key`](crate::check_key) takes it. After an error it can be tried again.
+    /// Unseals with keys in any format that [`check_key`](crate::check_key) accepts. Can be retried after an error.
     ///
     /// # Errors
-    /// [`Error::MalformedKey`], [`Error::DoubledKey`], [`Error::TooFewKeys`], [`Error::WrongKeys`], [`Error::TransitSeal`];
-    /// [`Error::Entry`] for the keyring and the tables of mounts.
+    /// [`Error::MalformedKey`], [`Error::DuplicateKey`], [`Error::TooFewKeys`], [`Error::WrongKeys`],
+    /// [`Error::TransitSeal`]; [`Error::Entry`] for the keyring and the mount tables.
     pub fn unseal(&self, keys: &[Secret<String>]) -> Result<Snapshot, Error> {
         let Seal::Shamir { threshold, .. } = self.seal else { return Err(Error::TransitSeal) };
         let key = shares::combine(keys, threshold.into())?;
         let Some(wrapped) = wrapped_root_key(&self.spool)? else {
-            // In clusters of early releases the shares make the root key itself.
+            // In clusters from early releases, the shares combine to the root key itself.
             return self.with_root_key(&key)?.ok_or(Error::WrongKeys);
         };
         let root =
@@ -109,10 +114,10 @@ impl Sealed {
             .ok_or_else(|| Error::entry("does not open with the root key: it was changed").at(KEYRING))
     }
 
-    /// Opens it with the `plaintext` that the transit server answered for [`Seal::Transit`], in base64 as it came.
+    /// Unseals with the base64 `plaintext` that the transit server returned for [`Seal::Transit`].
     ///
     /// # Errors
-    /// [`Error::WrongUnwrappedKey`], [`Error::NotTransit`]; [`Error::Entry`] for the keyring and the tables of mounts.
+    /// [`Error::WrongUnwrappedKey`], [`Error::NotTransit`]; [`Error::Entry`] for the keyring and the mount tables.
     pub fn unseal_unwrapped(&self, plaintext: &Secret<String>) -> Result<Snapshot, Error> {
         if !matches!(self.seal, Seal::Transit { .. }) {
             return Err(Error::NotTransit);
@@ -137,7 +142,7 @@ impl Sealed {
         Ok(Self { spool: Arc::new(spool), seal, raft_index, taken, cluster_name: name.filter(|name| !name.is_empty()) })
     }
 
-    /// `None` if the keyring does not open with it.
+    /// Returns `None` if `root` does not decrypt the keyring.
     fn with_root_key(&self, root: &Secret<[u8; 32]>) -> Result<Option<Snapshot>, Error> {
         let sealed = self.spool.get(KEYRING)?.ok_or_else(|| Error::entry("is missing").at(KEYRING))?;
         let Some(keyring) = Keyring::unseal(root, &sealed).map_err(|error| error.at(KEYRING))? else { return Ok(None) };
@@ -160,7 +165,7 @@ fn seal(config: &Json, spool: &Spool) -> Result<Seal, Error> {
             let ciphertext = wrapped_root_key(spool)?.and_then(|bytes| String::from_utf8(bytes).ok());
             Ok(Seal::Transit {
                 ciphertext: ciphertext
-                    .ok_or_else(|| Error::entry("holds no ciphertext of transit").at(WRAPPED_ROOT_KEY))?,
+                    .ok_or_else(|| Error::entry("contains no transit ciphertext").at(WRAPPED_ROOT_KEY))?,
             })
         }
         other => Err(Error::OtherSeal(other.chars().take(40).collect())),

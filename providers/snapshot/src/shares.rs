@@ -1,4 +1,4 @@
-//! Unseal keys as people paste them.
+//! Parses unseal keys from user input.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -7,14 +7,15 @@ use keyward_model::{Secret, SecretBytes};
 
 use crate::Error;
 
-/// Whether `text` has the form of an unseal key, so that a prompt can ask again at once.
+/// Whether `text` is a well-formed unseal key, so that a prompt can retry immediately.
 ///
-/// A key is base64 or hex. Blanks, quotes and a byte order mark may stand around it, and `Unseal Key 1:` before it.
+/// A key is base64 or hex. It may be surrounded by whitespace, quotes and a byte order mark, and prefixed with `Unseal
+/// Key 1:`.
 pub fn check_key(text: &str) -> bool {
     share(text).is_some()
 }
 
-/// The key that at least `needed` shares make. Whether it is the right one shows when it is used.
+/// Combines at least `needed` shares. A wrong result is detected only when the key is used.
 pub(crate) fn combine(keys: &[Secret<String>], needed: usize) -> Result<Secret<[u8; 32]>, Error> {
     let mut shares: Vec<SecretBytes> = Vec::new();
     for (key, number) in keys.iter().zip(1..) {

@@ -1,4 +1,4 @@
-//! An unsealed snapshot: where it comes from, and the way from paths to items.
+//! An unsealed snapshot: its origin, and decrypted access to its entries by path.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use crate::json::Json;
 use crate::spool::Spool;
 use crate::{Error, Mount, mounts};
 
-/// Items that are decrypted one at a time, in the order of their stored paths. An error is about one item; the others follow.
+/// An iterator that decrypts items one at a time, in storage path order. An error affects only that item.
 pub type Items<'a, T> = Box<dyn Iterator<Item = Result<T, Error>> + Send + 'a>;
 
-/// Who wrote a snapshot.
+/// The product that wrote a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Product {
     /// HashiCorp Vault.
@@ -31,12 +31,12 @@ impl fmt::Display for Product {
     }
 }
 
-/// Where a snapshot comes from.
+/// Information about a snapshot's origin.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct About {
-    /// Who wrote it.
+    /// The product that wrote it.
     pub product: Product,
-    /// The release that was installed last. Early releases did not note it.
+    /// The most recently installed version. Early releases did not record it.
     pub version: Option<String>,
     /// The cluster's name.
     pub cluster_name: String,
@@ -48,7 +48,7 @@ pub struct About {
     pub taken: Option<Timestamp>,
 }
 
-/// An unsealed snapshot. Its methods stand in the files of what they read.
+/// An unsealed snapshot. Further methods are defined in the module for each kind of data.
 pub struct Snapshot {
     pub(crate) store: Store,
     about: About,
@@ -76,17 +76,17 @@ impl Snapshot {
         })
     }
 
-    /// Where it comes from.
+    /// Returns information about the snapshot's origin.
     pub fn about(&self) -> &About {
         &self.about
     }
 
-    /// The secrets engines by path, with Vault's own (see [`Mount::is_builtin`]).
+    /// The secrets engines sorted by path, including built-in ones (see [`Mount::is_builtin`]).
     pub fn mounts(&self) -> &[Mount] {
         &self.mounts
     }
 
-    /// The log-in methods by path, with `token/`.
+    /// The auth methods sorted by path, including `token/`.
     pub fn auth_mounts(&self) -> &[Mount] {
         &self.auth_mounts
     }
@@ -99,7 +99,7 @@ impl Snapshot {
         self.store.count(&mount.folder)
     }
 
-    /// Vault's own mount of this type.
+    /// Returns the built-in mount of this type.
     pub(crate) fn builtin(&self, kind: &str) -> Option<&Mount> {
         self.mounts.iter().find(|mount| mount.kind == kind)
     }
@@ -111,14 +111,14 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// Plaintexts by path.
+/// Decrypted access to entries by path.
 pub(crate) struct Store {
     pub(crate) spool: Arc<Spool>,
     pub(crate) keyring: Keyring,
 }
 
 impl Store {
-    /// What `decode` makes of the entry at `path`, if there is one.
+    /// Decrypts and decodes the entry at `path`, if it exists.
     pub(crate) fn get<T>(
         &self,
         path: &str,
@@ -130,7 +130,7 @@ impl Store {
             .transpose()
     }
 
-    /// The same for a JSON object.
+    /// Like `get`, for a JSON object.
     pub(crate) fn json<T>(
         &self,
         path: &str,
@@ -139,10 +139,10 @@ impl Store {
         self.get(path, |value| decode(Json::parse(value.expose())?))
     }
 
-    /// An entry that is one text, such as a salt.
+    /// Reads an entry that is a plain string, such as a salt.
     pub(crate) fn text(&self, path: &str) -> Result<Option<Secret<String>>, Error> {
         self.get(path, |value| {
-            Ok(Secret::new(str::from_utf8(value.expose()).map_err(|_| Error::entry("is no text"))?.to_owned()))
+            Ok(Secret::new(str::from_utf8(value.expose()).map_err(|_| Error::entry("is not valid UTF-8"))?.to_owned()))
         })
     }
 
@@ -150,7 +150,7 @@ impl Store {
         Ok(self.spool.below(prefix)?.len() as u64)
     }
 
-    /// What `decode` makes of each entry below `prefix`; it gets the rest of the path.
+    /// Decrypts and decodes each entry under `prefix`. `decode` receives the rest of the path.
     pub(crate) fn items<'a, T: Send + 'a>(
         &'a self,
         prefix: &str,
@@ -166,7 +166,7 @@ impl Store {
         }))
     }
 
-    /// The same for JSON objects.
+    /// Like `items`, for JSON objects.
     pub(crate) fn objects<'a, T: Send + 'a>(
         &'a self,
         prefix: &str,
@@ -176,12 +176,12 @@ impl Store {
     }
 }
 
-/// The items, or the one error that keeps them from being read.
+/// Returns the items, or an iterator that yields only the error.
 pub(crate) fn or_error<'a, T: Send + 'a>(items: Result<Items<'a, T>, Error>) -> Items<'a, T> {
     items.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
 }
 
-/// Without the entries that gave no item.
+/// Drops the `None` items.
 pub(crate) fn present<'a, T: 'a>(items: Items<'a, Option<T>>) -> Items<'a, T> {
     Box::new(items.filter_map(Result::transpose))
 }

@@ -1,4 +1,4 @@
-//! Where the entries wait, as they were stored: a temporary file without a name, and 16 bytes of memory for each.
+//! Temporary storage for the still-encrypted entries: an unnamed file, plus 16 bytes of memory per entry.
 
 use std::fs::File;
 use std::hash::{BuildHasher as _, RandomState};
@@ -9,9 +9,9 @@ use std::os::unix::fs::FileExt as _;
 use crate::Error;
 use crate::proto::Message;
 
-/// The largest entry, as it is stored and after it is decompressed.
+/// Maximum entry size, both stored and decompressed.
 pub(crate) const ENTRY_BYTES_MAX: u64 = 64 << 20;
-/// Most entries.
+/// Maximum number of entries.
 const ENTRIES_MAX: u32 = 16_000_000;
 
 /// Entries in the order of their paths. In the file each is the length of its path in two bytes, the path, and the value.
@@ -24,7 +24,7 @@ pub(crate) struct Spool {
 struct Index {
     /// Where each entry ends in the file.
     ends: Vec<u64>,
-    /// The hash of each path with the number of its entry, sorted: a look-up costs one read.
+    /// Sorted pairs of path hash and entry number, so that a lookup costs one read.
     hashes: Vec<(u32, u32)>,
     hasher: RandomState,
     seal_wrapped: bool,
@@ -49,7 +49,7 @@ impl Writer {
         Ok(Self { file, index: Index::default(), last: Vec::new() })
     }
 
-    /// Adds an entry whose path is greater than all before.
+    /// Adds an entry. Paths must be strictly increasing.
     pub(crate) fn push(&mut self, path: &[u8], value: &[u8]) -> Result<(), Error> {
         if path <= self.last.as_slice() {
             return Err(Error::Changed("its entries are not in order"));
@@ -138,9 +138,10 @@ impl Spool {
     }
 }
 
-/// The value without the envelope that Vault Enterprise may put around it; `None` if the seal has encrypted what is in there.
+/// Strips the envelope that Vault Enterprise may add. Returns `None` if the contents are seal-wrapped.
 ///
-/// The envelope is a message and the letter `s`. No value of the barrier reads as a message: it begins with a zero.
+/// The envelope is a protobuf message followed by `s`. A barrier value starts with a zero byte, so it never parses as a
+/// message.
 fn unwrapped(value: &[u8]) -> Option<&[u8]> {
     if value.starts_with(b"multiwrapvalue:") {
         return None;

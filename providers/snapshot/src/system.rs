@@ -1,4 +1,4 @@
-//! What the server keeps for itself: policies, quotas, MFA at log-in, audit devices.
+//! System configuration: policies, quotas, login MFA and audit devices.
 
 use keyward_model::Timestamp;
 
@@ -13,11 +13,11 @@ pub struct Policy {
     pub name: String,
     /// Its language.
     pub kind: PolicyKind,
-    /// As it was written.
+    /// The policy source.
     pub text: String,
-    /// OpenBao only: when it ends.
+    /// OpenBao only: expiry time.
     pub end: Option<Timestamp>,
-    /// OpenBao only: every write must name the version that it replaces.
+    /// OpenBao only: whether every write requires check-and-set.
     pub cas_required: bool,
     /// Whether a value in a path template could contain `/`. Vault can forbid that in its configuration file, which is not
     /// part of a snapshot.
@@ -37,16 +37,16 @@ pub enum PolicyKind {
     SentinelEndpoint,
 }
 
-/// How passwords are made.
+/// A password generation policy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PasswordPolicy {
     /// Its name.
     pub name: String,
-    /// As it was written.
+    /// The policy source.
     pub text: String,
 }
 
-/// A limit of requests or leases.
+/// A rate limit or lease count quota.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Quota {
     /// `rate-limit` or `lease-count`.
@@ -55,24 +55,24 @@ pub struct Quota {
     pub name: String,
     /// The mount and the path below it; empty for the whole server.
     pub path: String,
-    /// The log-in role that it is limited to, or empty.
+    /// The login role that it applies to, or empty.
     pub role: String,
     /// Requests in one interval.
     pub rate: f64,
     /// Seconds.
     pub interval: u64,
-    /// Seconds for which a client is refused once it passes the rate.
+    /// Seconds for which a client is blocked after exceeding the rate.
     pub block_interval: u64,
 }
 
-/// Log-ins that need a second factor: those that match any of the lists.
+/// A login MFA enforcement. Logins that match any of the lists need a second factor.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MfaEnforcement {
     /// Its name.
     pub name: String,
-    /// Accessors of log-in methods.
+    /// Auth method accessors.
     pub auth_method_accessors: Vec<String>,
-    /// Types of log-in methods.
+    /// Auth method types.
     pub auth_method_types: Vec<String>,
     /// Ids of groups.
     pub group_ids: Vec<String>,
@@ -80,17 +80,17 @@ pub struct MfaEnforcement {
     pub entity_ids: Vec<String>,
 }
 
-/// Where audit records went.
+/// An audit device.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditDevice {
-    /// With a slash at its end.
+    /// Path with a trailing slash.
     pub path: String,
     /// `file`, `syslog` or `socket`.
     pub kind: String,
 }
 
 impl Snapshot {
-    /// ACL policies, with `default` and the server's own, and then Sentinel's. `root` is never stored.
+    /// ACL policies, including `default` and other built-in ones, then Sentinel policies. `root` is never stored.
     pub fn policies(&self) -> Items<'_, Policy> {
         let folders = [
             ("sys/policy/", PolicyKind::Acl),
@@ -139,7 +139,7 @@ impl Snapshot {
         }))
     }
 
-    /// Where a log-in needs a second factor. Whoever takes over such a method without them lets people in with one.
+    /// Login MFA enforcements. Migrating an auth method without them would allow single-factor logins.
     pub fn mfa_enforcements(&self) -> Items<'_, MfaEnforcement> {
         self.store.items("sys/login-mfa/enforcement/", |_, value| {
             let stored = Message::parse(value.expose())?;

@@ -8,88 +8,88 @@ use crate::json::Json;
 use crate::snapshot::present;
 use crate::{Error, Items, Snapshot};
 
-/// A service token. One whose end has passed may still be stored.
+/// A service token. Expired ones may still be stored.
 #[derive(Debug)]
 pub struct Token {
     /// The stored, short form. Clients may hold the long one, which contains it.
     pub id: Secret<String>,
-    /// Names it without giving its rights.
+    /// The accessor, which identifies the token without granting access.
     pub accessor: String,
-    /// The parent's stored form; `None` for an orphan. Parents do not come before their children.
+    /// The parent's stored form; `None` for an orphan. A parent may be listed after its children.
     pub parent: Option<Secret<String>>,
     /// Its own policies, without those of its entity.
     pub policies: Vec<String>,
-    /// Where it was made, such as `auth/approle/login`.
+    /// The path that created it, such as `auth/approle/login`.
     pub path: String,
     /// As `lookup` shows it.
     pub display_name: String,
     /// As `lookup` shows it.
     pub meta: BTreeMap<String, String>,
-    /// Uses that are left; zero for any number.
+    /// Remaining uses; zero for unlimited.
     pub num_uses: u64,
-    /// When it was made, to the second.
+    /// Creation time, to the second.
     pub created: Timestamp,
-    /// Seconds that it was made with.
+    /// TTL at creation, in seconds.
     pub ttl: u64,
-    /// Seconds from its creation beyond which nothing renews it. That of its token role is not in here.
+    /// Hard limit on its lifetime in seconds, regardless of renewals. Excludes the token role's limit.
     pub explicit_max_ttl: u64,
-    /// Seconds. That of its token role is not in here, but in [`TokenLease::period`].
+    /// Period in seconds. Excludes the token role's period, which is in [`TokenLease::period`].
     pub period: u64,
     /// Its token role, or empty.
     pub role: String,
     /// Its entity, or empty.
     pub entity_id: String,
-    /// The policies of its entity do not count for it.
+    /// Whether its entity's policies are ignored.
     pub no_identity_policies: bool,
     /// Addresses and networks from which it may be used; empty for all.
     pub bound_cidrs: Vec<String>,
     /// A policy text that belongs to this token alone.
     pub inline_policy: Option<String>,
-    /// It stands for a wrapped answer.
+    /// Whether it is a response-wrapping token.
     pub wrapping: bool,
-    /// Vault would refuse it at any time: it is used up, is being revoked, or has lost its lease.
+    /// Whether Vault would always reject it: it is used up, is being revoked or has no lease.
     pub revoked: bool,
-    /// Entries in its cubbyhole. Not counted for a token whose id its maker chose.
+    /// Number of cubbyhole entries. Not counted for tokens with a custom ID.
     pub cubbyhole_entries: u64,
-    /// `None` only for a root token without an end, or a revoked one.
+    /// `None` only for a non-expiring root token or a revoked token.
     pub lease: Option<TokenLease>,
 }
 
-/// How long a token lives, and the log-in that it came from.
+/// A token's lifetime and the login that created it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TokenLease {
-    /// `None`: never.
+    /// Expiry time, or `None` if it never expires.
     pub end: Option<Timestamp>,
-    /// When the token was made.
+    /// Issue time.
     pub issued: Option<Timestamp>,
-    /// When it was renewed last.
+    /// Last renewal time.
     pub last_renewal: Option<Timestamp>,
     /// Whether it may be renewed.
     pub renewable: bool,
-    /// Seconds, as of the last renewal, wherever they were set.
+    /// Effective period in seconds as of the last renewal, from any source.
     pub period: u64,
-    /// Seconds, as of the last renewal, wherever they were set.
+    /// Effective explicit max TTL in seconds as of the last renewal, from any source.
     pub explicit_max_ttl: u64,
-    /// Seconds that the log-in's role allowed.
+    /// Max TTL of the login's role, in seconds.
     pub max_ttl: u64,
-    /// The name by which the log-in method knows the holder, or empty.
+    /// The holder's alias name in the auth method, or empty.
     pub alias_name: String,
     /// The accessor of that method, or empty.
     pub alias_mount_accessor: String,
-    /// The role, certificate or user of the log-in, or empty.
+    /// The role, certificate or user of the login, or empty.
     pub login_role: String,
-    /// The groups that the log-in named.
+    /// The group aliases returned by the login.
     pub group_aliases: Vec<String>,
 }
 
-/// The lease of a dynamic secret. What it stands for outlives the old server.
+/// The lease of a dynamic secret. The leased credential outlives the old server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lease {
     /// Begins with the path that was read, such as `database/creds/app/`.
     pub id: String,
     /// When Vault would have revoked it.
     pub end: Option<Timestamp>,
-    /// The account that was made for it, where the lease names one.
+    /// The account created for it, if the lease records one.
     pub account: Option<String>,
 }
 
@@ -168,7 +168,7 @@ impl Snapshot {
 fn lease(mut stored: Json) -> Result<TokenLease, Error> {
     let mut auth = stored.take_object("auth")?.unwrap_or_default();
     let alias = auth.take_object("alias")?.unwrap_or_default();
-    // Some methods keep the password among these; only names are taken.
+    // Some auth methods store the password here, so read only the names.
     let internal = auth.take_object("internal_data")?.unwrap_or_default();
     let metadata = auth.take_object("metadata")?.unwrap_or_default();
     let from_token_store = stored.text("path")?.starts_with("auth/token/");
@@ -195,7 +195,7 @@ fn lease(mut stored: Json) -> Result<TokenLease, Error> {
     })
 }
 
-/// The first of these fields that is a text, and not empty.
+/// Returns the first of these fields that is a non-empty string.
 fn first_text(object: &Json, names: &[&str]) -> Option<String> {
     names.iter().filter_map(|name| object.text(name).ok()).find(|text| !text.is_empty())
 }
