@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use backon::{ConstantBuilder, Retryable as _};
 use keyward_model::{SecretBytes, Timestamp};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
@@ -20,8 +21,8 @@ const QUIET: Duration = Duration::from_millis(50);
 const QUIET_EMPTY: Duration = Duration::from_secs(1);
 /// How often a file that changes is looked at.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long whoever reads waits for that.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Attempts to read a file that keeps changing: two seconds in all.
+const ATTEMPTS_MAX: usize = 200;
 /// How long a disk may take. One over a network may take for ever.
 const ANSWER: Duration = Duration::from_secs(5);
 /// How many may wait for the disk at once.
@@ -97,25 +98,24 @@ impl Folder {
         look: impl Fn(&Self) -> Look<T> + Send + Sync + 'static,
     ) -> Result<T, Fault> {
         let look = Arc::new(look);
-        let mut waited = Duration::ZERO;
-        while waited < PATIENCE {
+        let attempt = || async {
             let (folder, look) = (self.clone(), Arc::clone(&look));
             let found = tokio::time::timeout(ANSWER, async {
                 let turn = Arc::clone(&folder.readers).acquire_owned().await;
                 tokio::task::spawn_blocking(move || {
-                    let _turn = turn; // until the disk has answered, whoever still waits for that
+                    let _turn = turn; // held until the read returns, even after a timeout
                     look(&folder)
                 })
                 .await
             });
+            // Only the outer error is retried.
             match found.await {
-                Ok(Ok(Look::Done(found))) => return found,
-                Ok(Ok(Look::Moving)) => tokio::time::sleep(PAUSE).await,
-                Ok(Err(_)) | Err(_) => return Err(GONE),
+                Ok(Ok(Look::Done(found))) => Ok(found),
+                Ok(Ok(Look::Moving)) => Err(BUSY),
+                Ok(Err(_)) | Err(_) => Ok(Err(GONE)),
             }
-            waited += PAUSE;
-        }
-        Err(BUSY)
+        };
+        attempt.retry(ConstantBuilder::new().with_delay(PAUSE).with_max_times(ATTEMPTS_MAX - 1)).await?
     }
 
     /// The configured folder, or the mount's own below it.

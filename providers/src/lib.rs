@@ -3,6 +3,8 @@
 
 mod fault;
 #[cfg(test)]
+#[path = "../../outbound/src/testing.rs"]
+#[expect(dead_code, reason = "only the tests of `outbound` use all of the mock server")]
 mod testing;
 
 pub mod file;
@@ -12,10 +14,6 @@ mod folder;
 pub mod kv;
 
 mod only_version;
-
-pub mod outbound;
-
-pub mod s3;
 
 mod text;
 

@@ -21,7 +21,7 @@ use self::session::Sessions;
 use self::wire::Wire;
 use crate::Fault;
 use crate::kv::{Change, Changed, Metadata, Value, Which};
-use crate::outbound::{Address, Response, Service};
+use keyward_outbound::{Address, Response, Service};
 
 /// How long the store may take for one request, a log-in on the way included. Callers get an answer within five seconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(4);

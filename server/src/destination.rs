@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use keyward_model::{Clock, Id};
-use keyward_providers::s3::Bucket;
+use keyward_outbound::s3::Bucket;
 
 pub use self::location::Location;
 pub use self::name::{EXTENSION, Name};

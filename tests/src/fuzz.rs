@@ -117,7 +117,7 @@ pub fn path(bytes: &[u8]) {
 /// The destination of backups, a file name there, and a file with S3 credentials.
 pub fn destination(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    keyward_providers::s3::Credentials::parse(&text, "default").ok();
+    keyward_outbound::s3::Credentials::parse(&text, "default").ok();
     assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: a name leaves its folder");
     if let Ok(location) = Location::try_from(text.into_owned()) {
         assert_eq!(Location::try_from(location.to_string()), Ok(location));

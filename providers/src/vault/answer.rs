@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::Fault;
 use crate::kv::{Changed, Metadata, Value, Version, Which};
-use crate::outbound::Response;
+use keyward_outbound::Response;
 
 /// Bytes of the store's own words that are passed on.
 const WORDS_MAX: usize = 500;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::answer::{self, Auth, Envelope};
 use super::wire::Wire;
 use crate::Fault;
-use crate::outbound::Outage;
+use keyward_outbound::Outage;
 
 /// Seconds until credentials that the store refused are tried again. Stores lock a role after some log-ins that failed.
 const REFUSED_PAUSE: i64 = 60;
@@ -297,7 +297,7 @@ impl Session {
 
 /// A header that is wiped when the last one drops it, and never shown.
 fn header(token: SecretBytes) -> Result<HeaderValue, Fault> {
-    let mut header = HeaderValue::from_maybe_shared(crate::outbound::shared(token))
+    let mut header = HeaderValue::from_maybe_shared(keyward_outbound::shared(token))
         .map_err(|_| Fault::Forbidden("no header can carry the token"))?;
     header.set_sensitive(true);
     Ok(header)

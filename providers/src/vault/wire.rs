@@ -10,7 +10,7 @@ use keyward_model::{Clock, Timestamp};
 use tokio::time::Instant;
 
 use crate::Fault;
-use crate::outbound::{Outage, Request, Response, Service};
+use keyward_outbound::{Outage, Request, Response, Service};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use keyward_model::{Clock, Secret, SecretBytes};
-use keyward_providers::outbound::{Address, Outage, Request, Service};
+use keyward_outbound::{Address, Outage, Request, Service};
 use serde_json::Value;
 use tokio::time::Instant;
 use url::{Position, Url};

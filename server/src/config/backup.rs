@@ -2,7 +2,7 @@
 
 use std::path::{self, Path, PathBuf};
 
-use keyward_providers::outbound::Address;
+use keyward_outbound::Address;
 use serde::{Deserialize, Serialize};
 
 use crate::destination::Location;

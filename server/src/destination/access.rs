@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use keyward_model::Secret;
-use keyward_providers::s3::{Access, Credentials};
+use keyward_outbound::s3::{Access, Credentials};
 
 use crate::config::Backup;
 use crate::files;

@@ -53,7 +53,7 @@ impl Outage {
     }
 
     /// Whether the service does not answer at all.
-    pub(super) fn is_silence(self) -> bool {
+    pub(crate) fn is_silence(self) -> bool {
         !matches!(self, Self::NotHttp | Self::Large | Self::Elsewhere)
     }
 
@@ -64,13 +64,13 @@ impl Outage {
 }
 
 /// What it means that TLS was not agreed on.
-pub(super) fn of_handshake(error: &io::Error) -> Outage {
+pub(crate) fn of_handshake(error: &io::Error) -> Outage {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     tls.map_or(Outage::Closed, of_tls)
 }
 
 /// What it means that an exchange was broken off.
-pub(super) fn of_exchange(error: &hyper::Error) -> Outage {
+pub(crate) fn of_exchange(error: &hyper::Error) -> Outage {
     match error {
         error if error.is_parse_too_large() => Outage::Large,
         error if error.is_parse() => Outage::NotHttp,

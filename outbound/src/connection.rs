@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::address::Address;
-use super::{Outage, body, outage, resolver};
+use crate::address::Address;
+use crate::{Outage, body, outage, resolver};
 
 /// How long a connection may take to be made. With several addresses, another one has its turn after it.
 const CONNECT_MAX: Duration = Duration::from_millis(1500);
@@ -32,24 +32,24 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 type Driver = http1::Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>;
 
 /// A connection over which one request is sent at a time.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     /// `None` once it is closed.
     driver: Option<Driver>,
     /// When an answer last came.
-    pub(super) used: Instant,
+    pub(crate) used: Instant,
 }
 
 /// What came over a connection.
-pub(super) struct Answer {
-    pub(super) status: StatusCode,
-    pub(super) headers: HeaderMap,
-    pub(super) body: SecretBytes,
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: SecretBytes,
 }
 
 impl Connection {
     /// Connects to one of the addresses that the host has.
-    pub(super) async fn open(address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
+    pub(crate) async fn open(address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
         let opening = async {
             let places = resolver::resolve(address.host(), address.port()).await?;
             let each = CONNECT_MAX / u32::try_from(places.len()).unwrap_or(u32::MAX);
@@ -77,13 +77,13 @@ impl Connection {
     }
 
     /// Whether another request can be sent. What the service did meanwhile is noticed here.
-    pub(super) fn is_open(&mut self) -> bool {
+    pub(crate) fn is_open(&mut self) -> bool {
         drive(&mut self.driver, &mut Context::from_waker(Waker::noop()));
         self.driver.is_some() && self.sender.is_ready()
     }
 
     /// Sends a request and reads the whole answer, of at most `most` bytes. The error says whether the request was surely not sent.
-    pub(super) async fn ask(
+    pub(crate) async fn ask(
         &mut self,
         request: http::Request<Full<Bytes>>,
         most: usize,

@@ -1,17 +1,9 @@
-//! The one HTTP client for requests to other services. Reading order: [`address`] (where requests may go), this file (one request),
-//! `breaker` (none for a moment), `outage` (why there is no answer).
+//! Sends requests to a service that has one or more addresses.
 //!
-//! There is one [`Service`] for all threads. Connections belong to the runtime that made them.
+//! All threads share one [`Service`]. Connections belong to the runtime that opened them.
 
-mod address;
-mod body;
-mod breaker;
-mod connection;
-mod outage;
-mod resolver;
 #[cfg(test)]
 mod tests;
-mod tls;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -29,11 +21,12 @@ use rustls::ClientConfig;
 use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, timeout_at};
 
-pub use self::address::{Address, may_connect};
-pub(crate) use self::body::shared;
-use self::breaker::Breaker;
-use self::connection::Connection;
-pub use self::outage::Outage;
+use crate::address::Address;
+use crate::body::shared;
+use crate::breaker::Breaker;
+use crate::connection::Connection;
+use crate::outage::Outage;
+use crate::tls;
 
 /// How long one address may take to say whether it is the one to ask.
 const PROBE_MAX: Duration = Duration::from_secs(1);

@@ -2,14 +2,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::Outage;
-use super::address::{is_local_name, is_loopback, may_connect};
+use crate::Outage;
+use crate::address::{is_local_name, is_loopback, may_connect};
 
 /// The addresses that the operating system knows for a host, without those that no request may go to.
 ///
 /// # Errors
 /// It knows none, or none is left.
-pub(super) async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
+pub(crate) async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return may_connect(ip).map(|()| vec![(ip, port).into()]).map_err(|_| Outage::Address);
     }

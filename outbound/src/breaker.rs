@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use keyward_model::Timestamp;
 
-use super::Outage;
+use crate::Outage;
 
 /// Failures in a row after which nothing is sent.
 const FAILURES_MAX: u32 = 5;
@@ -14,7 +14,7 @@ const PAUSE: i64 = 1;
 
 /// What is known of a service that did not answer lately.
 #[derive(Debug, Default)]
-pub(super) struct Breaker {
+pub(crate) struct Breaker {
     /// Failures in a row. Where it is 0, the rest does not matter.
     failures: AtomicU32,
     /// When the next request may try, and why.
@@ -26,7 +26,7 @@ impl Breaker {
     ///
     /// # Errors
     /// Why the last one failed.
-    pub(super) fn enter(&self, now: Timestamp) -> Result<(), Outage> {
+    pub(crate) fn enter(&self, now: Timestamp) -> Result<(), Outage> {
         if self.failures.load(Ordering::Relaxed) < FAILURES_MAX {
             return Ok(());
         }
@@ -41,7 +41,7 @@ impl Breaker {
     }
 
     /// What became of a request.
-    pub(super) fn tell(&self, now: Timestamp, outage: Option<Outage>) {
+    pub(crate) fn tell(&self, now: Timestamp, outage: Option<Outage>) {
         match outage {
             Some(outage) => {
                 *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = (now.plus_seconds(PAUSE), Some(outage));

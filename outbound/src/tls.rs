@@ -13,7 +13,7 @@ use rustls_platform_verifier::Verifier;
 ///
 /// # Errors
 /// The text holds no certificate, or one that cannot be read; this machine has no authorities.
-pub(super) fn configure(authorities: Option<&str>) -> Result<ClientConfig, &'static str> {
+pub(crate) fn configure(authorities: Option<&str>) -> Result<ClientConfig, &'static str> {
     let own = authorities.map(read).transpose()?.map(|(own, _)| own).unwrap_or_default();
     let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = Verifier::new_with_extra_roots(own, Arc::clone(&provider))
@@ -28,7 +28,7 @@ pub(super) fn configure(authorities: Option<&str>) -> Result<ClientConfig, &'sta
 ///
 /// # Errors
 /// The text holds no certificate, or one that cannot be read.
-pub(super) fn only(authorities: &str) -> Result<ClientConfig, &'static str> {
+pub(crate) fn only(authorities: &str) -> Result<ClientConfig, &'static str> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     Ok(builder(provider)?.with_root_certificates(read(authorities)?.1).with_no_client_auth())
 }
@@ -47,7 +47,7 @@ fn read(pem: &str) -> Result<(Vec<CertificateDer<'static>>, RootCertStore), &'st
 ///
 /// # Errors
 /// None but a defect of ours.
-pub(super) fn nobody() -> Result<ClientConfig, &'static str> {
+pub(crate) fn nobody() -> Result<ClientConfig, &'static str> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     Ok(builder(provider)?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
 }

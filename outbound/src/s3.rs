@@ -1,4 +1,4 @@
-//! A bucket of an S3-compatible store. `rusty-s3` signs the requests, and the [outbound client](crate::outbound) sends them.
+//! A bucket of an S3-compatible store. `rusty-s3` signs the requests, and the [`Service`] sends them.
 //!
 //! Every call blocks: use a bucket on a thread that runs no asynchronous tasks.
 
@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::Retryable as _;
 use http::{HeaderMap, Method, StatusCode};
 use keyward_model::{Clock, SecretBytes};
 use rusty_s3::actions::ListObjectsV2;
@@ -19,7 +20,7 @@ use url::{Position, Url};
 
 pub use self::credentials::Credentials;
 pub use self::transfer::{PART_BYTES, Upload};
-use crate::outbound::{Address, Outage, Request, Response, Service};
+use crate::{Address, Outage, Request, Response, Service};
 
 /// Time for one request with all its attempts, and the lifetime of its signature.
 const REQUEST_MAX: Duration = Duration::from_secs(300);
@@ -104,24 +105,37 @@ impl Bucket {
             request.headers_mut().insert(http::header::CONTENT_LENGTH, body.len().into());
             request = request.with_body(SecretBytes::new(body));
         }
-        let outcome = self.runtime.block_on(async {
-            let mut pauses = RETRY_PAUSES.into_iter();
-            loop {
-                let outcome = self.service.send_now(&request).await;
-                match pauses.next() {
-                    Some(pause) if is_temporary(&outcome) => tokio::time::sleep(pause).await,
-                    _ => return outcome,
-                }
-            }
-        });
+        let attempt = || async {
+            let response = self.service.send_now(&request).await.map_err(Failure::Outage)?;
+            if response.status.is_success() { Ok(response) } else { Err(Failure::Status(response)) }
+        };
+        let outcome = self.runtime.block_on(attempt.retry(RETRY_PAUSES.into_iter()).when(Failure::is_temporary));
         let host = &self.urls.base_url()[Position::BeforeHost..Position::BeforePath];
-        match outcome {
-            Ok(response) if response.status.is_success() => Ok(response),
-            Ok(response) => Err(unexpected(&response)),
-            Err(Outage::Elsewhere) => {
-                Err(io::Error::other(format!("{host} redirects: check the region of the bucket")))
+        outcome.map_err(|failure| match failure {
+            Failure::Status(response) => unexpected(&response),
+            Failure::Outage(Outage::Elsewhere) => {
+                io::Error::other(format!("{host} redirects: check the region of the bucket"))
             }
-            Err(outage) => Err(io::Error::other(format!("the store {host} is not available: {}", outage.text()))),
+            Failure::Outage(outage) => {
+                io::Error::other(format!("the store {host} is not available: {}", outage.text()))
+            }
+        })
+    }
+}
+
+/// A failed attempt to send a request.
+enum Failure {
+    /// The response has an error status.
+    Status(Response),
+    /// There is no usable response.
+    Outage(Outage),
+}
+
+impl Failure {
+    fn is_temporary(&self) -> bool {
+        match self {
+            Self::Status(response) => matches!(response.status.as_u16(), 408 | 429 | 500 | 502..=504),
+            Self::Outage(outage) => matches!(outage, Outage::Unreachable | Outage::UnknownName | Outage::Closed),
         }
     }
 }
@@ -136,13 +150,6 @@ fn urls(name: &str, endpoint: Option<&str>, region: &str) -> Result<rusty_s3::Bu
     Address::parse(&endpoint, false)?;
     let endpoint = Url::parse(&endpoint).map_err(|_| "it is not a URL")?;
     rusty_s3::Bucket::new(endpoint, style, name.to_owned(), region.to_owned()).map_err(|_| "no bucket has such a name")
-}
-
-fn is_temporary(outcome: &Result<Response, Outage>) -> bool {
-    match outcome {
-        Ok(response) => matches!(response.status.as_u16(), 408 | 429 | 500 | 502..=504),
-        Err(outage) => matches!(outage, Outage::Unreachable | Outage::UnknownName | Outage::Closed),
-    }
 }
 
 fn text(response: &Response) -> &str {

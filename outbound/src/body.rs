@@ -5,14 +5,14 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use keyward_model::SecretBytes;
 
-use super::Outage;
-use super::outage::of_exchange;
+use crate::Outage;
+use crate::outage::of_exchange;
 
 /// Room for an answer whose length is not said.
 const FIRST_ROOM: usize = 4096;
 
 /// Bytes that are shared by those who send them, and wiped when the last of them drops them.
-pub(crate) fn shared(bytes: SecretBytes) -> Bytes {
+pub fn shared(bytes: SecretBytes) -> Bytes {
     struct Owner(SecretBytes);
     impl AsRef<[u8]> for Owner {
         fn as_ref(&self) -> &[u8] {
@@ -23,7 +23,7 @@ pub(crate) fn shared(bytes: SecretBytes) -> Bytes {
 }
 
 /// The body of an answer, of at most `most` bytes.
-pub(super) async fn collect(mut incoming: Incoming, most: usize) -> Result<SecretBytes, Outage> {
+pub(crate) async fn collect(mut incoming: Incoming, most: usize) -> Result<SecretBytes, Outage> {
     let said = incoming.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
     if said.is_some_and(|length| length > most) {
         return Err(Outage::Large);

@@ -72,28 +72,28 @@ impl Address {
         text.split(',').map(|text| Self::parse(text.trim(), strict)).collect()
     }
 
-    pub(super) fn is_https(&self) -> bool {
+    pub(crate) fn is_https(&self) -> bool {
         self.https
     }
 
-    pub(super) fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         &self.host
     }
 
-    pub(super) fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.port
     }
 
-    pub(super) fn prefix(&self) -> &str {
+    pub(crate) fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    pub(super) fn authority(&self) -> &HeaderValue {
+    pub(crate) fn authority(&self) -> &HeaderValue {
         &self.authority
     }
 
     /// Whether the answer's `Location` is at this address. What it says of the path does not matter: some servers escape it twice.
-    pub(super) fn holds(&self, location: &str) -> bool {
+    pub(crate) fn holds(&self, location: &str) -> bool {
         Url::parse(location).is_ok_and(|url| {
             (url.scheme() == "https") == self.https
                 && url.host_str().is_some_and(|host| host.trim_matches(['[', ']']) == self.host)
@@ -146,7 +146,7 @@ fn embedded(ip: IpAddr) -> IpAddr {
 }
 
 /// Whether it is this machine.
-pub(super) fn is_loopback(ip: IpAddr) -> bool {
+pub(crate) fn is_loopback(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.is_loopback(),
         IpAddr::V6(ip) => ip == Ipv6Addr::LOCALHOST,
@@ -154,7 +154,7 @@ pub(super) fn is_loopback(ip: IpAddr) -> bool {
 }
 
 /// Whether the name always stands for this machine (RFC 6761).
-pub(super) fn is_local_name(host: &str) -> bool {
+pub(crate) fn is_local_name(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost")
 }
 

@@ -1,0 +1,21 @@
+//! The HTTP client for the server's requests to other services, and an [S3 client](s3) built on it.
+//!
+//! An [`Address`] is a validated destination. A [`Service`] sends requests to one of its addresses, with connection
+//! pooling, failover and a circuit breaker. An [`Outage`] is the reason why a request got no usable response.
+
+mod address;
+mod body;
+mod breaker;
+mod connection;
+mod outage;
+mod resolver;
+pub mod s3;
+mod service;
+#[cfg(test)]
+mod testing;
+mod tls;
+
+pub use address::{Address, may_connect};
+pub use body::shared;
+pub use outage::Outage;
+pub use service::{Request, Response, Service};
