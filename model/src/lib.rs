@@ -10,6 +10,8 @@ pub mod id;
 
 pub mod time;
 
+pub mod duration;
+
 pub mod entropy;
 
 pub mod system;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use http::StatusCode;
-use keyward_model::{SecretBytes, Timestamp};
+use keyward_model::{SecretBytes, Timestamp, duration};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -260,31 +260,20 @@ fn moment(text: &str) -> Result<Timestamp, Fault> {
     Timestamp::parse_end(text).ok_or_else(|| Fault::Protocol("a time in it is none".into()))
 }
 
-/// The whole seconds of a duration as Go writes it: `3h0m0.5s`.
+/// Parses a duration that Go printed (`3h0m0.5s`) into whole seconds. The empty text is zero.
 fn seconds(text: &str) -> Option<i64> {
-    let (sign, mut rest) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-    let mut nanos = 0i128;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let unit_end = rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |length| digits + length);
-        let unit = match &rest[digits..unit_end] {
-            "h" => 3_600_000_000_000,
-            "m" => 60_000_000_000,
-            "s" => 1_000_000_000,
-            "ms" => 1_000_000,
-            "us" | "µs" => 1_000,
-            "ns" => 1,
-            _ => return None,
-        };
-        let (whole, fraction) = rest[..digits].split_once('.').unwrap_or((&rest[..digits], ""));
-        nanos += whole.parse::<i128>().ok()?.checked_mul(unit)?;
-        if !fraction.is_empty() {
-            let scale = 10i128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-            nanos += fraction.parse::<i128>().ok()?.checked_mul(unit)? / scale;
-        }
-        rest = &rest[unit_end..];
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    if unsigned.is_empty() {
+        return Some(0);
     }
-    i64::try_from(nanos / 1_000_000_000).ok().map(|seconds| sign * seconds)
+    // Go parses these forms but never prints them.
+    if unsigned == "0"
+        || unsigned.starts_with(['+', '.'])
+        || ["h.", "m.", "s.", "\u{3bc}"].iter().any(|form| unsigned.contains(form))
+    {
+        return None;
+    }
+    duration::parse_go(text).ok().map(|nanos| nanos / duration::SECOND)
 }
 
 #[cfg(test)]
@@ -405,6 +394,8 @@ mod tests {
             ("300ms", Some(0)),
             ("1h0m0.25s", Some(3_600)),
             ("-1s", Some(-1)),
+            ("", Some(0)),
+            ("+1s", None),
             ("5", None),
             ("5x", None),
         ] {

@@ -1,82 +1,25 @@
-//! Durations as Vault's clients write them and Go prints them.
+//! Duration fields of Vault's API, with Go's error messages and output format.
 
 use std::borrow::Cow;
 
-/// Nanoseconds in a second.
-const SECOND: i64 = 1_000_000_000;
-/// Nanoseconds in a day.
-const DAY: i64 = 86_400 * SECOND;
-const OVERFLOW: &str = "multiplication of durations resulted in overflow, one operand may be too large";
+use keyward_model::duration::{self, ParseError, SECOND};
 
-/// Reads a duration field and gives nanoseconds.
+/// Parses a duration field into nanoseconds.
 ///
-/// Digits alone are seconds, `7d` is whole days, anything else is a Go duration (`1h30m`, `1.5s`); empty is zero.
+/// An integer is seconds, `7d` is whole days, anything else is a Go duration (`1h30m`, `1.5s`); empty is zero.
 ///
 /// # Errors
-/// The text of Go's parser, for instance ``time: unknown unit "w" in duration "1w"``.
+/// The message of Go's parser, for instance ``time: unknown unit "w" in duration "1w"``.
 pub fn parse(text: &str) -> Result<i64, Cow<'static, str>> {
-    if text.is_empty() {
-        return Ok(0);
-    }
-    if let Ok(seconds) = decimal(text) {
-        return seconds.checked_mul(SECOND).ok_or(Cow::Borrowed(OVERFLOW));
-    }
-    if let Some(days) = text.strip_suffix('d') {
-        let days = decimal(days)
-            .map_err(|why| Cow::Owned(format!("strconv.ParseInt: parsing {}: {why}", super::gotext::quote(days))))?;
-        return days.checked_mul(DAY).ok_or(Cow::Borrowed(OVERFLOW));
-    }
-    parse_go(text)
-}
-
-/// Reads a Go duration (`time.ParseDuration`) and gives nanoseconds.
-///
-/// # Errors
-/// The text of Go's parser.
-pub fn parse_go(text: &str) -> Result<i64, Cow<'static, str>> {
-    let invalid = || Cow::Owned(format!("time: invalid duration {}", time_quote(text)));
-    let (negative, mut rest) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if rest == "0" {
-        return Ok(0);
-    }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut total: u64 = 0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-        let (whole_text, after) = rest.split_at(digits);
-        let whole = leading_integer(whole_text).ok_or_else(invalid)?;
-        let (fraction_text, after) = match after.strip_prefix('.') {
-            Some(fraction) => fraction.split_at(fraction.find(|c: char| !c.is_ascii_digit()).unwrap_or(fraction.len())),
-            None => ("", after),
-        };
-        if whole_text.is_empty() && fraction_text.is_empty() {
-            return Err(invalid());
+    duration::parse(text).map_err(|error| {
+        // Days go through Go's `strconv`, which quotes differently from `time` and reports range errors.
+        if let ParseError::InvalidDays(days) = error
+            && let Err(reason) = decimal(days)
+        {
+            return format!("strconv.ParseInt: parsing {}: {reason}", super::gotext::quote(days)).into();
         }
-        let end = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
-        let (unit_text, after) = after.split_at(end);
-        if unit_text.is_empty() {
-            return Err(Cow::Owned(format!("time: missing unit in duration {}", time_quote(text))));
-        }
-        let unit = unit_nanos(unit_text).ok_or_else(|| {
-            Cow::Owned(format!("time: unknown unit {} in duration {}", time_quote(unit_text), time_quote(text)))
-        })?;
-        let part = whole.checked_mul(unit).and_then(|nanos| nanos.checked_add(fraction_nanos(fraction_text, unit)));
-        total = part
-            .and_then(|part| total.checked_add(part))
-            .filter(|total| *total <= i64::MIN.unsigned_abs())
-            .ok_or_else(invalid)?;
-        rest = after;
-    }
-    if negative {
-        return Ok(0i64.wrapping_sub_unsigned(total));
-    }
-    i64::try_from(total).map_err(|_| invalid())
+        error.message(text, time_quote).into()
+    })
 }
 
 /// Nanoseconds as Go prints a duration: `3h0m0s`, `1.5s`, `0s`, `-1s`.
@@ -117,37 +60,6 @@ fn fraction(rest: u64, unit: u64) -> String {
     format!(".{}", digits.trim_end_matches('0'))
 }
 
-fn unit_nanos(name: &str) -> Option<u64> {
-    Some(match name {
-        "ns" => 1,
-        "us" | "\u{b5}s" | "\u{3bc}s" => 1_000,
-        "ms" => 1_000_000,
-        "s" => 1_000_000_000,
-        "m" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        _ => return None,
-    })
-}
-
-fn leading_integer(digits: &str) -> Option<u64> {
-    digits.bytes().try_fold(0u64, |sum, digit| {
-        sum.checked_mul(10)?.checked_add(u64::from(digit - b'0')).filter(|sum| *sum <= i64::MIN.unsigned_abs())
-    })
-}
-
-/// The part after the point, in nanoseconds, rounded as Go does: digits that no longer fit 63 bits do not count.
-fn fraction_nanos(digits: &str, unit: u64) -> u64 {
-    let (mut value, mut scale) = (0u64, 1.0);
-    for digit in digits.bytes() {
-        match value.checked_mul(10).and_then(|v| v.checked_add(u64::from(digit - b'0'))) {
-            Some(next) if next <= i64::MIN.unsigned_abs() => value = next,
-            _ => break,
-        }
-        scale *= 10.0;
-    }
-    (value as f64 * (unit as f64 / scale)) as u64
-}
-
 /// `strconv.ParseInt(text, 10, 64)`: the value, or why not.
 pub fn decimal(text: &str) -> Result<i64, &'static str> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -173,6 +85,7 @@ fn time_quote(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use keyward_model::duration::{DAY, OVERFLOW, parse_go};
     use proptest::prelude::*;
 
     use super::*;
@@ -244,7 +157,8 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_printed_reads_back(nanos: i64) {
-            prop_assert_eq!(parse_go(&format(nanos)), Ok(nanos));
+            let text = format(nanos);
+            prop_assert_eq!(parse_go(&text), Ok(nanos));
         }
 
         #[test]
