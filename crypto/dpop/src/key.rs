@@ -9,7 +9,7 @@ use keyward_model::{Entropy, Secret, Timestamp};
 use serde_json::json;
 
 use crate::hashed;
-use crate::jwk::ec_members;
+use crate::jwk::Jwk;
 
 /// Draws for a number that is a key. All but one in 2^32 are.
 const DRAWS: usize = 16;
@@ -60,7 +60,7 @@ impl Key {
         let pair = pair.map_err(|_| KeyError)?;
         // One octet for the form, then two numbers.
         let (x, y) = (point.get(1..33).ok_or(KeyError)?, point.get(33..65).ok_or(KeyError)?);
-        let shown = ec_members("P-256", &URL_SAFE_NO_PAD.encode(x), &URL_SAFE_NO_PAD.encode(y));
+        let shown = Jwk::Ec { curve: "P-256".to_owned(), x: x.to_vec(), y: y.to_vec() }.canonical_json();
         Ok(Self { pair, number, thumbprint: hashed(&shown), shown })
     }
 

@@ -12,10 +12,13 @@ mod object;
 
 mod jwk;
 
+mod public_key;
+
 mod url;
 
 mod key;
 
+pub use jwk::Jwk;
 pub use key::{Key, KeyError};
 pub use proof::{Expected, Failure, Proof, verify};
 pub use url::Url;

@@ -3,8 +3,8 @@
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use keyward_model::Timestamp;
 
-use crate::jwk::{Algorithm, PublicKey};
 use crate::object::Object;
+use crate::public_key::{Algorithm, PublicKey};
 use crate::url::Url;
 use crate::{decoded, hashed};
 

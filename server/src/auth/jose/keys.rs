@@ -1,6 +1,7 @@
 //! Public keys from PEM or from a JWK set (RFC 7517), parsed once for each algorithm that they can verify.
 
 use aws_lc_rs::signature::{self as lc, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm};
+use keyward_dpop::Jwk;
 use serde_json::Value;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
@@ -56,7 +57,7 @@ impl KeySet {
         for text in texts {
             let text = text::pem(text);
             let found: Option<Vec<Key>> =
-                Pem::iter_from_buffer(text.as_bytes()).map(|pem| of_pem(&pem.ok()?)).collect();
+                Pem::iter_from_buffer(text.as_bytes()).map(|pem| key_from_pem(&pem.ok()?)).collect();
             keys.extend(found.filter(|found| !found.is_empty()).ok_or(
                 "data does not contain any valid public keys: give RSA of 2048 bits or more, ECDSA or Ed25519, as PEM",
             )?);
@@ -73,7 +74,7 @@ impl KeySet {
         if keys.len() > KEYS_MAX {
             return Err(format!("the JWK set has more than {KEYS_MAX} keys"));
         }
-        Ok(Self(keys.iter().filter_map(of_jwk).collect()))
+        Ok(Self(keys.iter().filter_map(key_from_jwk).collect()))
     }
 
     /// Verifies the signature, and gives the claims.
@@ -94,13 +95,13 @@ impl KeySet {
     }
 }
 
-fn of_pem(pem: &Pem) -> Option<Key> {
+fn key_from_pem(pem: &Pem) -> Option<Key> {
     let info = match SubjectPublicKeyInfo::from_der(&pem.contents) {
         Ok((_, info)) => info,
         Err(_) => pem.parse_x509().ok()?.tbs_certificate.subject_pki,
     };
     let verifiers = match info.parsed() {
-        Ok(PublicKey::RSA(key)) => of_rsa(key.modulus, key.exponent)?,
+        Ok(PublicKey::RSA(key)) => rsa_verifiers(key.modulus, key.exponent)?,
         _ => vec![
             CURVES.iter().find_map(|(name, _, curve)| Some((*name, ParsedPublicKey::new(*curve, info.raw).ok()?)))?,
         ],
@@ -108,26 +109,23 @@ fn of_pem(pem: &Pem) -> Option<Key> {
     Some(Key { id: None, verifiers })
 }
 
-fn of_jwk(jwk: &Value) -> Option<Key> {
+fn key_from_jwk(jwk: &Value) -> Option<Key> {
     if jwk["use"].as_str().is_some_and(|usage| usage != "sig") {
         return None;
     }
-    let number = |name: &str| decoded(jwk[name].as_str()?);
-    let on_curve = |point: Vec<u8>| {
-        let (name, _, curve) = CURVES.iter().find(|known| jwk["crv"] == known.1)?;
-        Some(vec![(*name, ParsedPublicKey::new(*curve, point).ok()?)])
-    };
-    let mut verifiers = match jwk["kty"].as_str()? {
-        "RSA" => of_rsa(&number("n")?, &number("e")?)?,
-        "EC" => on_curve([vec![4], number("x")?, number("y")?].concat())?,
-        "OKP" => on_curve(number("x")?)?,
-        _ => return None,
+    let mut verifiers = match Jwk::parse(|name| jwk[name].as_str().map(str::to_owned), decoded)? {
+        Jwk::Rsa { n, e } => rsa_verifiers(&n, &e)?,
+        key => {
+            let (curve, point) = key.point()?;
+            let (name, _, algorithm) = CURVES.iter().find(|known| known.1 == curve)?;
+            vec![(*name, ParsedPublicKey::new(*algorithm, point).ok()?)]
+        }
     };
     verifiers.retain(|(name, _)| jwk["alg"].as_str().is_none_or(|only| only == *name));
     Some(Key { id: jwk["kid"].as_str().map(str::to_owned), verifiers })
 }
 
-fn of_rsa(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {
+fn rsa_verifiers(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {
     let [n, e] =
         [modulus, exponent].map(|number| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
     let parts = (2048..=8192).contains(&(n.len() * 8)).then_some(RsaPublicKeyComponents { n, e })?;
