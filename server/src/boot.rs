@@ -213,13 +213,6 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let store_options = keyward_storage::Options::default();
     let store = Store::open(&config.data.join("state"), &store_options)?;
     system::restore::staging::clean(&store);
-    if !keyward_storage::compiled::is_compiled_for_speed()? {
-        tracing::warn!(
-            "reads of several clients at once are slow with this binary, and what is destroyed may stay in the database file for \
-             longer: it was not built in a copy of Keyward's repository, \
-             whose .cargo/config.toml says how SQLite is compiled"
-        );
-    }
     let copies = Arc::new(OpenedRows::default());
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
     *generations.repeats() = Remembered::of_state(&store.reader()?)?;

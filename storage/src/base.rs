@@ -42,7 +42,7 @@ impl Base {
         let membership = lookup::membership(&connection)?.map(Arc::new);
         let standing = Standing { meta: lookup::meta(&connection)?, newest: lookup::newest(&connection)?, membership };
         let (wal, version) = (private(&wal_path)?, migrate::version(&connection)?);
-        let (broken, held_up, let_go, scrub) = (false, None, None, Scrub::new(&connection)?);
+        let (broken, held_up, let_go, scrub) = (false, None, None, Scrub::new());
         Ok(Self { connection, standing, version, wal, wal_path, wal_bytes_max, broken, held_up, let_go, scrub })
     }
 

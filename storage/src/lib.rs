@@ -49,8 +49,6 @@ pub mod snapshot;
 
 pub mod load;
 
-pub mod compiled;
-
 #[cfg(test)]
 mod query_plans;
 

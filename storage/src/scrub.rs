@@ -35,9 +35,6 @@ const PAGES_MAX: u32 = 1 << 25;
 /// What was looked at, and what has to be overwritten.
 #[derive(Debug)]
 pub(crate) struct Scrub {
-    /// Whether SQLite lets its pages be written: `.cargo/config.toml` asks for that, which Cargo does not read with
-    /// `cargo install --git`. Without it nothing is looked at, and the state is as sound.
-    is_able: bool,
     /// The salt of the write-ahead log, and how many of its frames were read.
     read: ([u8; 8], u64),
     soiled: BTreeSet<u32>,
@@ -46,13 +43,9 @@ pub(crate) struct Scrub {
 }
 
 impl Scrub {
-    /// For a file that `writer` has just opened.
-    ///
-    /// # Errors
-    /// SQLite does not answer.
-    pub(crate) fn new(writer: &Connection) -> Result<Self, StoreError> {
-        let is_able = writer.query_row(IS_ABLE, [], |row| row.get(0)).map_err(|e| failed(&e))?;
-        Ok(Self { is_able, read: ([0; 8], 0), soiled: BTreeSet::new(), next: Some(1) })
+    /// Creates the state for a database that was just opened.
+    pub(crate) fn new() -> Self {
+        Self { read: ([0; 8], 0), soiled: BTreeSet::new(), next: Some(1) }
     }
 
     /// Looks at what was written to the write-ahead log since the last time; it has `frames` now.
@@ -60,7 +53,7 @@ impl Scrub {
     /// # Errors
     /// It cannot be read.
     pub(crate) fn look(&mut self, wal: &File, frames: u64) -> io::Result<()> {
-        if frames == 0 || !self.is_able {
+        if frames == 0 {
             return Ok(());
         }
         let mut header = [0; HEADER_BYTES as usize];
@@ -91,7 +84,7 @@ impl Scrub {
 
     /// Whether all of the file was looked at since it was opened.
     pub(crate) fn is_swept(&self) -> bool {
-        self.next.is_none() || !self.is_able
+        self.next.is_none()
     }
 
     /// Looks at some more pages of the file, and passes over those that cannot be read.
@@ -175,7 +168,6 @@ fn failed(error: &rusqlite::Error) -> StoreError {
     StoreError::doing("overwriting what was erased", error)
 }
 
-const IS_ABLE: &str = "-- storage::scrub::is_able\nSELECT sqlite_compileoption_used('ENABLE_DBPAGE_VTAB')";
 const BEGIN: &str = "-- storage::scrub::begin\nBEGIN IMMEDIATE";
 const COMMIT: &str = "-- storage::scrub::commit\nCOMMIT";
 const COUNT: &str = "-- storage::scrub::count\nPRAGMA page_count";

@@ -1,9 +1,10 @@
-//! How SQLite was compiled: the flags in `.cargo/config.toml` took effect.
+//! Checks that the linked SQLite has the options of `storage/build.rs`.
 
+use keyward_storage as _; // links its SQLite
 use rusqlite::Connection;
 
 #[test]
-fn sqlite_is_built_as_we_want_it() {
+fn sqlite_has_the_required_compile_options() {
     let connection = Connection::open_in_memory().unwrap();
     let mut statement = connection.prepare("SELECT compile_options FROM pragma_compile_options").unwrap();
     let options: Vec<String> = statement.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect();
