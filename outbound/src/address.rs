@@ -1,43 +1,43 @@
-//! Where requests may go. All rules here are pure functions.
+//! Validation of destination addresses. No I/O.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use http::HeaderValue;
 use url::Url;
 
-/// The address of a service: scheme, host and port, and the path that all its paths begin with.
+/// The address of a service: scheme, host, port and path prefix.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Address {
     https: bool,
     /// Without brackets.
     host: String,
     port: u16,
-    /// What all paths begin with; without a slash at its end.
+    /// The prefix of all request paths, without a trailing slash.
     prefix: String,
-    /// What the service is told of its name.
+    /// The value of the `Host` header.
     authority: HeaderValue,
 }
 
 impl Address {
-    /// Reads an address. `strict` takes nothing but `https`.
+    /// Parses an address. With `strict`, only `https` is allowed.
     ///
     /// # Errors
-    /// Why no request may go there.
+    /// The address is malformed or not allowed.
     pub fn parse(text: &str, strict: bool) -> Result<Self, &'static str> {
-        // The parser would drop or turn these.
+        // The URL parser would drop or rewrite these characters.
         if text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '\\') {
-            return Err("an address has no blanks and no backslashes");
+            return Err("an address must not contain whitespace or backslashes");
         }
         let url = Url::parse(text).map_err(|_| "it is not a URL")?;
         let host = url.host_str().unwrap_or_default();
         if !url.username().is_empty() || url.password().is_some() {
-            return Err("an address has no user and no password");
+            return Err("an address must not contain a user name or password");
         }
         if url.query().is_some() || url.fragment().is_some() {
-            return Err("an address has no query and no fragment");
+            return Err("an address must not contain a query or fragment");
         }
         if url.path().contains(['%', ';']) || url.path().contains("//") {
-            return Err("the path of an address is a plain prefix");
+            return Err("the path of an address must be a plain prefix");
         }
         if url.path().trim_end_matches('/').ends_with("/v1") {
             return Err("leave `/v1` out of the address");
@@ -48,10 +48,10 @@ impl Address {
         }
         match url.scheme() {
             "https" => {}
-            "http" if strict => return Err("`strict` allows nothing but https"),
+            "http" if strict => return Err("`strict` allows only https"),
             "http" if literal.map_or_else(|| is_local_name(host), is_loopback) => {}
-            "http" => return Err("plain http goes to this machine only; use https"),
-            _ => return Err("an address begins with https://"),
+            "http" => return Err("plain http is allowed only to this machine; use https"),
+            _ => return Err("an address must begin with https://"),
         }
         let port = url.port_or_known_default().filter(|port| *port > 0).ok_or("it has no port")?;
         let authority = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
@@ -60,14 +60,14 @@ impl Address {
             host: host.trim_matches(['[', ']']).to_owned(),
             port,
             prefix: url.path().trim_end_matches('/').to_owned(),
-            authority: HeaderValue::try_from(authority).map_err(|_| "it names no host")?,
+            authority: HeaderValue::try_from(authority).map_err(|_| "it has no valid host")?,
         })
     }
 
-    /// Reads one address or several that stand for one service, divided by commas.
+    /// Parses the comma-separated addresses of one service.
     ///
     /// # Errors
-    /// Why no request may go to one of them.
+    /// One of them is malformed or not allowed.
     pub fn parse_all(text: &str, strict: bool) -> Result<Vec<Self>, &'static str> {
         text.split(',').map(|text| Self::parse(text.trim(), strict)).collect()
     }
@@ -92,7 +92,7 @@ impl Address {
         &self.authority
     }
 
-    /// Whether the answer's `Location` is at this address. What it says of the path does not matter: some servers escape it twice.
+    /// Whether a `Location` header has the origin of this address. Its path is ignored: some servers escape it twice.
     pub(crate) fn holds(&self, location: &str) -> bool {
         Url::parse(location).is_ok_and(|url| {
             (url.scheme() == "https") == self.https
@@ -102,30 +102,30 @@ impl Address {
     }
 }
 
-/// Whether a connection to this address may be made. Private ones are fine: that is where stores are.
+/// Checks that connections to `ip` are allowed. Private addresses are, since stores usually have one.
 ///
 /// # Errors
-/// Why not.
+/// The address is link-local, unspecified, multicast or broadcast.
 pub fn may_connect(ip: IpAddr) -> Result<(), &'static str> {
     let refused = match embedded(ip) {
         IpAddr::V4(ip) => {
             if ip.is_link_local() {
-                Some("a link-local address is no store")
+                Some("a link-local address is not allowed")
             } else if ip.octets()[0] == 0 {
-                Some("an unspecified address is no store")
+                Some("an unspecified address is not allowed")
             } else if ip.is_multicast() || ip.is_broadcast() {
-                Some("a multicast or broadcast address is no store")
+                Some("a multicast or broadcast address is not allowed")
             } else {
                 None
             }
         }
         IpAddr::V6(ip) => {
             if ip.is_unicast_link_local() {
-                Some("a link-local address is no store")
+                Some("a link-local address is not allowed")
             } else if ip.is_unspecified() {
-                Some("an unspecified address is no store")
+                Some("an unspecified address is not allowed")
             } else if ip.is_multicast() {
-                Some("a multicast or broadcast address is no store")
+                Some("a multicast or broadcast address is not allowed")
             } else {
                 None
             }
@@ -134,7 +134,7 @@ pub fn may_connect(ip: IpAddr) -> Result<(), &'static str> {
     refused.map_or(Ok(()), Err)
 }
 
-/// The IPv4 address that an IPv6 address stands for: mapped, or by NAT64 (RFC 6052).
+/// Extracts the IPv4 address from an IPv4-mapped or NAT64 (RFC 6052) address. Other addresses are unchanged.
 fn embedded(ip: IpAddr) -> IpAddr {
     let IpAddr::V6(v6) = ip else { return ip };
     let [a, b, c, d, e, f, high, low] = v6.segments();
@@ -145,7 +145,7 @@ fn embedded(ip: IpAddr) -> IpAddr {
     ip.to_canonical()
 }
 
-/// Whether it is this machine.
+/// Whether `ip` is a loopback address, IPv4-mapped or not.
 pub(crate) fn is_loopback(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.is_loopback(),
@@ -153,7 +153,7 @@ pub(crate) fn is_loopback(ip: IpAddr) -> bool {
     }
 }
 
-/// Whether the name always stands for this machine (RFC 6761).
+/// Whether the name always resolves to loopback (RFC 6761).
 pub(crate) fn is_local_name(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost")
 }
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn https_goes_to_any_store_and_http_to_this_machine() {
+    fn allows_http_only_to_loopback_and_rejects_unsafe_addresses() {
         for (text, strict, loose) in [
             ("https://bao.example:8200", true, true),
             ("https://bao.example/", true, true),
@@ -185,7 +185,7 @@ mod tests {
             ("http://192.168.1.1", false, false),
             ("https://169.254.169.254", false, false),
             ("https://169.254.0.1:8200", false, false),
-            // The same address in other writings.
+            // The same address in other notations.
             ("https://0xa9fea9fe", false, false),
             ("https://2852039166/", false, false),
             ("https://0251.0376.0251.0376", false, false),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_location_is_at_an_address_by_its_origin() {
+    fn location_matches_by_origin() {
         let address = Address::parse("https://a.example/vault", true).unwrap();
         for (location, held) in [
             ("https://a.example/v1/secret/data/x", true),

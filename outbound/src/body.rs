@@ -8,10 +8,10 @@ use keyward_model::SecretBytes;
 use crate::Outage;
 use crate::outage::of_exchange;
 
-/// Room for an answer whose length is not said.
+/// Initial buffer size for a response of unknown length.
 const FIRST_ROOM: usize = 4096;
 
-/// Bytes that are shared by those who send them, and wiped when the last of them drops them.
+/// Converts a secret into reference-counted bytes that are wiped when the last clone is dropped.
 pub fn shared(bytes: SecretBytes) -> Bytes {
     struct Owner(SecretBytes);
     impl AsRef<[u8]> for Owner {
@@ -22,7 +22,7 @@ pub fn shared(bytes: SecretBytes) -> Bytes {
     Bytes::from_owner(Owner(bytes))
 }
 
-/// The body of an answer, of at most `most` bytes.
+/// Reads a response body of at most `bytes_max` bytes.
 pub(crate) async fn collect(mut incoming: Incoming, most: usize) -> Result<SecretBytes, Outage> {
     let said = incoming.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
     if said.is_some_and(|length| length > most) {
@@ -36,7 +36,7 @@ pub(crate) async fn collect(mut incoming: Incoming, most: usize) -> Result<Secre
             return Err(Outage::Large);
         }
         if length > body.expose().capacity() {
-            // A vector that grows by itself leaves its old content in memory.
+            // Grow by hand: a reallocation would leave the old content in memory.
             let mut larger = SecretBytes::new(Vec::with_capacity(length.next_power_of_two().min(most)));
             larger.expose_mut().extend_from_slice(body.expose());
             body = larger;

@@ -1,4 +1,4 @@
-//! Stops asking a service that does not answer, for a moment.
+//! Circuit breaker that briefly stops requests to an unresponsive service.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -7,25 +7,25 @@ use keyward_model::Timestamp;
 
 use crate::Outage;
 
-/// Failures in a row after which nothing is sent.
+/// Consecutive failures that open the circuit.
 const FAILURES_MAX: u32 = 5;
-/// Seconds until one request may try.
+/// Seconds between trial requests while the circuit is open.
 const PAUSE: i64 = 1;
 
-/// What is known of a service that did not answer lately.
+/// The recent failures of a service.
 #[derive(Debug, Default)]
 pub(crate) struct Breaker {
-    /// Failures in a row. Where it is 0, the rest does not matter.
+    /// Consecutive failures. If 0, `last_failure` is stale.
     failures: AtomicU32,
-    /// When the next request may try, and why.
+    /// The time of the next trial request, and the last error.
     trouble: Mutex<(Timestamp, Option<Outage>)>,
 }
 
 impl Breaker {
-    /// Whether a request may be sent now. After a pause, one may.
+    /// Admits a request. While the circuit is open, one request per pause is admitted.
     ///
     /// # Errors
-    /// Why the last one failed.
+    /// The last error, if the circuit is open.
     pub(crate) fn enter(&self, now: Timestamp) -> Result<(), Outage> {
         if self.failures.load(Ordering::Relaxed) < FAILURES_MAX {
             return Ok(());
@@ -40,7 +40,7 @@ impl Breaker {
         Ok(())
     }
 
-    /// What became of a request.
+    /// Records the outcome of a request.
     pub(crate) fn tell(&self, now: Timestamp, outage: Option<Outage>) {
         match outage {
             Some(outage) => {
@@ -58,15 +58,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_some_failures_one_request_in_a_while_tries() {
+    fn open_circuit_admits_one_request_per_pause() {
         let (breaker, at) = (Breaker::default(), |seconds| Timestamp::default().plus_seconds(seconds));
         for _ in 0..FAILURES_MAX {
             assert_eq!(breaker.enter(at(100)), Ok(()));
             breaker.tell(at(100), Some(Outage::Slow));
         }
         assert_eq!(breaker.enter(at(100)), Err(Outage::Slow));
-        assert_eq!(breaker.enter(at(101)), Ok(()), "one tries");
-        assert_eq!(breaker.enter(at(101)), Err(Outage::Slow), "the others do not");
+        assert_eq!(breaker.enter(at(101)), Ok(()), "one trial request is admitted");
+        assert_eq!(breaker.enter(at(101)), Err(Outage::Slow), "further requests are rejected");
         assert_eq!(breaker.enter(at(10)), Ok(()), "the clock was set back");
         breaker.tell(at(101), None);
         assert_eq!((breaker.enter(at(101)), breaker.enter(at(101))), (Ok(()), Ok(())));

@@ -1,4 +1,5 @@
-//! A connection. Whoever sends a request over it also moves its bytes: a task of its own would cost as much as the request.
+//! An HTTP/1 connection. The task that sends a request also drives it: a separate task would cost as much as the
+//! request.
 
 use std::future::{Future as _, poll_fn};
 use std::pin::{Pin, pin};
@@ -22,7 +23,7 @@ use tokio_rustls::TlsConnector;
 use crate::address::Address;
 use crate::{Outage, body, outage, resolver};
 
-/// How long a connection may take to be made. With several addresses, another one has its turn after it.
+/// Connection timeout, after which the service's next address is tried.
 const CONNECT_MAX: Duration = Duration::from_millis(1500);
 
 /// TCP, or TLS over it.
@@ -31,16 +32,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 type Driver = http1::Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>;
 
-/// A connection over which one request is sent at a time.
+/// A connection that carries one request at a time.
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     /// `None` once it is closed.
     driver: Option<Driver>,
-    /// When an answer last came.
+    /// The time at which the last request ended.
     pub(crate) used: Instant,
 }
 
-/// What came over a connection.
+/// A response as received; it may be a redirect.
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
@@ -48,7 +49,7 @@ pub(crate) struct Answer {
 }
 
 impl Connection {
-    /// Connects to one of the addresses that the host has.
+    /// Connects to the first reachable IP address of the host.
     pub(crate) async fn open(address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
         let opening = async {
             let places = resolver::resolve(address.host(), address.port()).await?;
@@ -76,13 +77,14 @@ impl Connection {
         Ok(Self { sender, driver: Some(driver), used: Instant::now() })
     }
 
-    /// Whether another request can be sent. What the service did meanwhile is noticed here.
+    /// Whether another request can be sent. Polls the connection to detect that the peer closed it.
     pub(crate) fn is_open(&mut self) -> bool {
         drive(&mut self.driver, &mut Context::from_waker(Waker::noop()));
         self.driver.is_some() && self.sender.is_ready()
     }
 
-    /// Sends a request and reads the whole answer, of at most `most` bytes. The error says whether the request was surely not sent.
+    /// Sends a request and reads the whole response, up to `bytes_max` bytes. The flag in the error is true if the
+    /// request was certainly not sent.
     pub(crate) async fn ask(
         &mut self,
         request: http::Request<Full<Bytes>>,
@@ -109,7 +111,7 @@ impl Connection {
     }
 }
 
-/// Moves what can be moved.
+/// Polls the connection for I/O, and drops the driver once the connection is closed.
 fn drive(driver: &mut Option<Driver>, context: &mut Context<'_>) {
     if driver.as_mut().is_some_and(|driver| Pin::new(driver).poll(context).is_ready()) {
         *driver = None;

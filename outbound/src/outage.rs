@@ -1,45 +1,45 @@
-//! Why a service gave no answer.
+//! Errors of outbound requests.
 
 use std::io;
 
 use rustls::CertificateError;
 
-/// Why a service gave no answer.
+/// The reason why a request got no usable response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outage {
-    /// Nothing accepts connections there.
+    /// No connection could be established.
     Unreachable,
-    /// Its name is not known.
+    /// The host name does not resolve.
     UnknownName,
-    /// Its name stands for addresses that no request goes to.
+    /// The host name resolves only to forbidden addresses.
     Address,
-    /// Its certificate is signed by nobody who is trusted.
+    /// The certificate is not signed by a trusted authority.
     Untrusted,
-    /// Its certificate is for another name.
+    /// The certificate is for another name.
     WrongName,
-    /// Its certificate has expired, or is not valid yet.
+    /// The certificate has expired, or is not valid yet.
     Expired,
-    /// There is no TLS, or none of our kind.
+    /// The peer does not support TLS, or no compatible variant of it.
     NoTls,
     /// The deadline passed.
     Slow,
-    /// It closed the connection.
+    /// The peer closed the connection.
     Closed,
-    /// What came is no HTTP.
+    /// The response is not HTTP.
     NotHttp,
-    /// The answer is larger than any should be.
+    /// The response exceeds the size limit.
     Large,
-    /// It redirects to an address that is not configured.
+    /// The response redirects to an address that is not configured.
     Elsewhere,
 }
 
 impl Outage {
-    /// The outage in words that follow "the store is not available:".
+    /// Returns the message, worded to follow "the store is not available:".
     pub fn text(self) -> &'static str {
         match self {
             Self::Unreachable => "nothing answers at its address",
-            Self::UnknownName => "the name in its address is not known",
-            Self::Address => "the name in its address stands for an address that no request may go to",
+            Self::UnknownName => "its host name cannot be resolved",
+            Self::Address => "its host name resolves to a forbidden address",
             Self::Untrusted => "its certificate is not trusted",
             Self::WrongName => "its certificate is for another name",
             Self::Expired => "its certificate is not valid now",
@@ -47,29 +47,29 @@ impl Outage {
             Self::Slow => "it did not answer in time",
             Self::Closed => "it closed the connection before it answered",
             Self::NotHttp => "it does not speak HTTP",
-            Self::Large => "its answer is too large",
+            Self::Large => "its response is too large",
             Self::Elsewhere => "it redirects to an address that is not configured",
         }
     }
 
-    /// Whether the service does not answer at all.
+    /// Whether the service did not respond at all. Only these errors count for the circuit breaker.
     pub(crate) fn is_silence(self) -> bool {
         !matches!(self, Self::NotHttp | Self::Large | Self::Elsewhere)
     }
 
-    /// Whether the request surely did not reach the service.
+    /// Whether the request certainly did not reach the service.
     pub fn is_before_request(self) -> bool {
         !matches!(self, Self::Slow | Self::Closed | Self::NotHttp | Self::Large | Self::Elsewhere)
     }
 }
 
-/// What it means that TLS was not agreed on.
+/// Classifies an error of the TLS handshake.
 pub(crate) fn of_handshake(error: &io::Error) -> Outage {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     tls.map_or(Outage::Closed, of_tls)
 }
 
-/// What it means that an exchange was broken off.
+/// Classifies an error while sending a request or reading its response.
 pub(crate) fn of_exchange(error: &hyper::Error) -> Outage {
     match error {
         error if error.is_parse_too_large() => Outage::Large,

@@ -1,14 +1,14 @@
-//! Which addresses a name may stand for.
+//! Host name resolution, restricted to allowed addresses.
 
 use std::net::{IpAddr, SocketAddr};
 
 use crate::Outage;
 use crate::address::{is_local_name, is_loopback, may_connect};
 
-/// The addresses that the operating system knows for a host, without those that no request may go to.
+/// Resolves a host with the system resolver and removes forbidden addresses.
 ///
 /// # Errors
-/// It knows none, or none is left.
+/// The name does not resolve, or no address is allowed.
 pub(crate) async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, Outage> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return may_connect(ip).map(|()| vec![(ip, port).into()]).map_err(|_| Outage::Address);

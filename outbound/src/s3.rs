@@ -26,17 +26,17 @@ use crate::{Address, Outage, Request, Response, Service};
 const REQUEST_MAX: Duration = Duration::from_secs(300);
 /// Pauses before the second and the third attempt of a request.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
-/// Most pages of a listing, with up to 1,000 objects each.
+/// Maximum number of pages in a listing, with up to 1,000 objects each.
 const PAGES_MAX: usize = 100;
 
-/// How to reach a store.
+/// The connection settings of a store.
 #[derive(Debug)]
 pub struct Access {
     /// The URL of the store. Without one, the store is Amazon S3.
     pub endpoint: Option<String>,
     /// The region that requests are signed for.
     pub region: String,
-    /// Certificate authorities in PEM that are trusted beside those of the machine.
+    /// Certificate authorities in PEM that are trusted in addition to the system's.
     pub authorities: Option<String>,
     /// The access key.
     pub credentials: Credentials,
@@ -56,7 +56,7 @@ impl Bucket {
     /// Prepares requests to the bucket `name`. Nothing is sent yet.
     ///
     /// # Errors
-    /// No request may go to the endpoint, or the authorities cannot be read.
+    /// The endpoint is not allowed, or the authorities cannot be read.
     pub fn new(name: &str, access: Access, clock: Arc<dyn Clock>) -> io::Result<Self> {
         let unusable = |why| io::Error::other(format!("the S3 endpoint cannot be used: {why}"));
         let urls = urls(name, access.endpoint.as_deref(), &access.region).map_err(unusable)?;
@@ -67,10 +67,10 @@ impl Bucket {
         Ok(Self { urls, credentials: access.credentials.0, clock, service, runtime })
     }
 
-    /// Key and size in bytes of each object whose key is `prefix` followed by text without a slash.
+    /// Lists key and size in bytes of each object whose key is `prefix` followed by text without a slash.
     ///
     /// # Errors
-    /// The store does not answer, or refuses.
+    /// The store is unavailable or rejects the request.
     pub fn list(&self, prefix: &str) -> io::Result<Vec<(String, u64)>> {
         let mut action = self.urls.list_objects_v2(Some(&self.credentials));
         action.with_prefix(prefix);
@@ -89,7 +89,7 @@ impl Bucket {
     /// Deletes an object, if it exists.
     ///
     /// # Errors
-    /// The store does not answer, or refuses.
+    /// The store is unavailable or rejects the request.
     pub fn delete(&self, key: &str) -> io::Result<()> {
         self.send(&self.urls.delete_object(Some(&self.credentials), key), HeaderMap::new(), None).map(drop)
     }
@@ -101,7 +101,7 @@ impl Bucket {
         let method = Method::from_bytes(A::METHOD.to_str().as_bytes()).map_err(io::Error::other)?;
         let mut request = Request::new(method, path, headers, Instant::now() + REQUEST_MAX, PART_BYTES);
         if let Some(body) = body {
-            // Some stores demand the length of an empty body, too.
+            // Some stores require the length of an empty body, too.
             request.headers_mut().insert(http::header::CONTENT_LENGTH, body.len().into());
             request = request.with_body(SecretBytes::new(body));
         }
@@ -149,7 +149,7 @@ fn urls(name: &str, endpoint: Option<&str>, region: &str) -> Result<rusty_s3::Bu
     let endpoint = endpoint.map_or_else(|| format!("https://s3.{region}.amazonaws.com"), str::to_owned);
     Address::parse(&endpoint, false)?;
     let endpoint = Url::parse(&endpoint).map_err(|_| "it is not a URL")?;
-    rusty_s3::Bucket::new(endpoint, style, name.to_owned(), region.to_owned()).map_err(|_| "no bucket has such a name")
+    rusty_s3::Bucket::new(endpoint, style, name.to_owned(), region.to_owned()).map_err(|_| "the bucket name is invalid")
 }
 
 fn text(response: &Response) -> &str {
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_url_of_a_bucket_depends_on_the_store() {
+    fn bucket_url_depends_on_endpoint_and_name() {
         let url = |name, endpoint, region| urls(name, endpoint, region).map(|urls| urls.base_url().to_string());
         assert_eq!(url("b", None, "eu-west-1").unwrap(), "https://b.s3.eu-west-1.amazonaws.com/");
         assert_eq!(url("a.b", None, "eu-west-1").unwrap(), "https://s3.eu-west-1.amazonaws.com/a.b/");

@@ -28,26 +28,26 @@ use crate::connection::Connection;
 use crate::outage::Outage;
 use crate::tls;
 
-/// How long one address may take to say whether it is the one to ask.
+/// Timeout for probing one address.
 const PROBE_MAX: Duration = Duration::from_secs(1);
-/// How long a connection is kept that nobody uses. Load balancers close theirs after a minute.
+/// Idle timeout of a pooled connection. Load balancers close theirs after a minute.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// Connections that a thread keeps for a service.
+/// Maximum number of idle connections per runtime and service.
 const IDLE_COUNT_MAX: usize = 256;
 
-/// A service that requests are sent to: its addresses, whom to trust, and what is known of it. One for all threads.
+/// A remote HTTP service with its addresses, TLS configuration and circuit breaker. Shared by all threads.
 pub struct Service {
     addresses: Vec<Address>,
-    /// The address that answered last.
+    /// Index of the address that responded last.
     current: AtomicUsize,
     tls: Arc<ClientConfig>,
     breaker: Breaker,
     clock: Arc<dyn Clock>,
-    /// Connections that nobody uses, by the runtime that made them, each with the number of its address.
+    /// Idle connections by the runtime that opened them, each with the index of its address.
     pools: Mutex<HashMap<runtime::Id, Vec<(usize, Connection)>>>,
 }
 
-/// What is asked of a service.
+/// A request to a service.
 #[derive(Clone)]
 pub struct Request {
     method: Method,
@@ -58,42 +58,42 @@ pub struct Request {
     answer_max: usize,
 }
 
-/// What a service answered.
+/// A response from a service.
 #[derive(Debug)]
 pub struct Response {
-    /// Its status; never a redirect.
+    /// The status; never a redirect.
     pub status: StatusCode,
-    /// Its headers.
+    /// The headers.
     pub headers: HeaderMap,
-    /// Its body. It may hold secrets.
+    /// The body, which may hold secrets.
     pub body: SecretBytes,
 }
 
 impl Request {
-    /// A request without a body. The path begins with a slash and is encoded; a query may follow. No answer is waited for after
-    /// `until`, none is taken that is larger than `answer_max` bytes.
+    /// Creates a request without a body. `path` is percent-encoded, begins with a slash and may have a query. The
+    /// response must arrive by `deadline` and have at most `response_bytes_max` bytes.
     pub fn new(method: Method, path: String, headers: HeaderMap, until: Instant, answer_max: usize) -> Self {
         Self { method, path, headers, body: None, until, answer_max }
     }
 
-    /// The same with a body.
+    /// Sets the body.
     #[must_use]
     pub fn with_body(mut self, body: SecretBytes) -> Self {
         self.body = Some(shared(body));
         self
     }
 
-    /// Its headers.
+    /// Returns the headers for modification.
     pub fn headers_mut(&mut self) -> &mut HeaderMap {
         &mut self.headers
     }
 
-    /// Until when an answer is waited for.
+    /// Returns the deadline for the response.
     pub fn until(&self) -> Instant {
         self.until
     }
 
-    /// As HTTP says it to one address.
+    /// Builds the HTTP request for one address.
     fn to(&self, address: &Address) -> Result<http::Request<Full<Bytes>>, Outage> {
         let path = [address.prefix(), &self.path].concat();
         let path = PathAndQuery::from_maybe_shared(Bytes::from(path)).map_err(|_| Outage::NotHttp)?;
@@ -108,18 +108,18 @@ impl Request {
         Ok(request)
     }
 
-    /// Whether it may be sent a second time where nobody knows what became of the first.
+    /// Whether the request may be resent when the outcome of the first attempt is unknown.
     pub fn is_repeatable(&self) -> bool {
         self.method == Method::GET
     }
 }
 
 impl Service {
-    /// A service with these addresses, which all lead to the same data. Beside the authorities that this machine trusts, those in
-    /// the PEM text are trusted. Nothing is sent yet.
+    /// Creates a service whose addresses all serve the same data. It trusts the system's certificate authorities and
+    /// the PEM certificates in `authorities`. Nothing is sent yet.
     ///
     /// # Errors
-    /// What is wrong with the certificates.
+    /// The certificates cannot be loaded.
     pub fn new(
         addresses: Vec<Address>,
         authorities: Option<&str>,
@@ -130,10 +130,10 @@ impl Service {
         Ok(Self::with_tls(addresses, tls, clock))
     }
 
-    /// A service whose certificate must come from the authorities in the PEM text. Those of this machine do not count.
+    /// Creates a service that trusts only the PEM certificates in `authorities`, not the system's.
     ///
     /// # Errors
-    /// What is wrong with the certificates.
+    /// The certificates cannot be loaded.
     pub fn pinned(address: Address, authorities: &str, clock: Arc<dyn Clock>) -> Result<Self, &'static str> {
         Ok(Self::with_tls(vec![address], tls::only(authorities)?, clock))
     }
@@ -143,27 +143,27 @@ impl Service {
         Self { addresses, current, tls: Arc::new(tls), breaker, clock, pools }
     }
 
-    /// Sends a request and waits for the whole answer.
+    /// Sends a request and reads the whole response.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The circuit breaker is open, or the request fails.
     pub async fn send(&self, request: &Request) -> Result<Response, Outage> {
         self.ready()?;
         self.send_now(request).await
     }
 
-    /// Whether requests are sent at the moment.
+    /// Checks that the circuit breaker admits a request.
     ///
     /// # Errors
-    /// Why the last one failed: there is a pause.
+    /// The last error, if the circuit is open.
     pub fn ready(&self) -> Result<(), Outage> {
         self.breaker.enter(self.clock.now())
     }
 
-    /// Sends a request also while there is a pause.
+    /// Sends a request even if the circuit breaker is open.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// The request fails.
     pub async fn send_now(&self, request: &Request) -> Result<Response, Outage> {
         let answer = timeout_at(request.until, self.send_anywhere(request)).await.unwrap_or(Err(Outage::Slow));
         let silence = answer.as_ref().err().copied().filter(|outage| outage.is_silence());
@@ -171,13 +171,13 @@ impl Service {
         answer
     }
 
-    /// How many addresses it has.
+    /// Returns the number of addresses.
     pub fn addresses(&self) -> usize {
         self.addresses.len()
     }
 
-    /// Asks one address after the other, beginning with the one that answered last, until one answers this with 200. Requests go
-    /// there from then on. Whether another one was chosen.
+    /// Sends `probe` to each address, starting with the current one, and selects the first that responds with 200.
+    /// Returns whether the current address changed.
     pub async fn choose(&self, probe: &Request) -> bool {
         let first = self.current.load(Ordering::Relaxed);
         for nth in 0..self.addresses.len() {
@@ -193,7 +193,7 @@ impl Service {
         false
     }
 
-    /// Sends a request to the address that answered last, else to the next one.
+    /// Sends a request to the current address. Fails over to the next, and follows redirects to configured addresses.
     async fn send_anywhere(&self, request: &Request) -> Result<Response, Outage> {
         let mut at = self.current.load(Ordering::Relaxed);
         let mut sent = 0;
@@ -228,7 +228,7 @@ impl Service {
                     self.keep(at, connection);
                     break answer;
                 }
-                // It was closed while nobody used it, or just now.
+                // The peer closed the pooled connection, while it was idle or just now.
                 Err((Outage::Closed, unsent)) if was_kept && (unsent || request.is_repeatable()) => {}
                 Err((outage, _)) => return Err(outage),
             }
@@ -241,7 +241,7 @@ impl Service {
         Ok(Came::Answer(Response { status: answer.status, headers: answer.headers, body: answer.body }))
     }
 
-    /// A connection to this address that nobody uses.
+    /// Takes an idle connection to this address from the pool.
     fn take(&self, at: usize) -> Option<Connection> {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         let pool = pools.get_mut(&Handle::current().id())?;
@@ -265,14 +265,14 @@ impl Service {
     }
 }
 
-/// What came back from one address.
+/// The reply of one address.
 enum Came {
     Answer(Response),
-    /// It says that this one of the addresses is to be asked.
+    /// A redirect to the address with this index.
     Elsewhere(usize),
 }
 
-/// Without query, headers and body, which may hold secrets.
+/// Omits the query, headers and body, which may hold secrets.
 impl fmt::Debug for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.path.split('?').next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A server of the tests' own, which does what a store should not.
+//! A mock HTTP server that can misbehave. The tests of `providers` include this file too.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -7,19 +7,19 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// What the server does with a request.
-pub(crate) enum Does {
-    /// Answers with this status and body.
-    Answers(u16, String),
+/// The server's reaction to a request.
+pub(crate) enum Action {
+    /// Responds with this status and body.
+    Respond(u16, String),
     /// Sends these bytes and closes the connection.
-    SaysAndCloses(String),
-    /// Sends these bytes, and then one after the other.
-    Drips(String),
+    SendAndClose(String),
+    /// Sends these bytes, then one byte at a time without end.
+    Trickle(String),
     /// Sends nothing.
-    Waits,
+    Hang,
 }
 
-/// A server that ends with the runtime of its test.
+/// A mock server that stops with the runtime of its test.
 pub(crate) struct Server {
     pub(crate) port: u16,
     seen: Arc<Mutex<Vec<String>>>,
@@ -27,29 +27,30 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts one; `does` is told what is asked, and how many requests came before.
-    pub(crate) async fn start(does: impl Fn(&str, usize) -> Does + Send + Sync + 'static) -> Self {
-        Self::start_with(None, does).await
+    /// Starts a server. `handler` receives each request and the number of requests before it.
+    pub(crate) async fn start(handler: impl Fn(&str, usize) -> Action + Send + Sync + 'static) -> Self {
+        Self::start_with(None, handler).await
     }
 
-    /// The same behind TLS.
+    /// Starts a server, optionally with TLS.
     pub(crate) async fn start_with(
         tls: Option<TlsAcceptor>,
-        does: impl Fn(&str, usize) -> Does + Send + Sync + 'static,
+        handler: impl Fn(&str, usize) -> Action + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = Self { port, seen: Arc::default(), connections: Arc::default() };
-        let (does, seen, connections) = (Arc::new(does), Arc::clone(&server.seen), Arc::clone(&server.connections));
+        let (handler, seen, connections) =
+            (Arc::new(handler), Arc::clone(&server.seen), Arc::clone(&server.connections));
         drop(tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 *connections.lock().unwrap() += 1;
-                let (tls, does, seen) = (tls.clone(), Arc::clone(&does), Arc::clone(&seen));
+                let (tls, handler, seen) = (tls.clone(), Arc::clone(&handler), Arc::clone(&seen));
                 drop(tokio::spawn(async move {
                     match tls {
-                        None => talk(stream, &*does, &seen).await,
+                        None => serve(stream, &*handler, &seen).await,
                         Some(tls) => match tls.accept(stream).await {
-                            Ok(stream) => talk(stream, &*does, &seen).await,
+                            Ok(stream) => serve(stream, &*handler, &seen).await,
                             Err(_) => None,
                         },
                     }
@@ -63,7 +64,7 @@ impl Server {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    /// The requests that came, each with its body.
+    /// Returns the requests received so far, with their bodies.
     pub(crate) fn seen(&self) -> Vec<String> {
         self.seen.lock().unwrap().clone()
     }
@@ -73,10 +74,10 @@ impl Server {
     }
 }
 
-/// Answers the requests of one connection until it ends.
-async fn talk(
+/// Serves one connection until it is closed.
+async fn serve(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    does: &(dyn Fn(&str, usize) -> Does + Send + Sync),
+    handler: &(dyn Fn(&str, usize) -> Action + Send + Sync),
     seen: &Mutex<Vec<String>>,
 ) -> Option<()> {
     loop {
@@ -86,20 +87,20 @@ async fn talk(
             seen.push(request.clone());
             seen.len() - 1
         };
-        match does(&request, before) {
-            Does::Answers(status, body) => {
+        match handler(&request, before) {
+            Action::Respond(status, body) => {
                 let head = format!("HTTP/1.1 {status} Some\r\ncontent-length: {}\r\n\r\n", body.len());
                 stream.write_all((head + &body).as_bytes()).await.ok()?;
             }
-            Does::SaysAndCloses(text) => return stream.write_all(text.as_bytes()).await.ok(),
-            Does::Drips(text) => {
+            Action::SendAndClose(text) => return stream.write_all(text.as_bytes()).await.ok(),
+            Action::Trickle(text) => {
                 stream.write_all(text.as_bytes()).await.ok()?;
                 loop {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                     stream.write_all(b"x").await.ok()?;
                 }
             }
-            Does::Waits => std::future::pending().await,
+            Action::Hang => std::future::pending().await,
         }
     }
 }

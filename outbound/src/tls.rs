@@ -1,4 +1,4 @@
-//! Whom to believe that they are the service.
+//! TLS client configurations.
 
 use std::sync::Arc;
 
@@ -9,25 +9,25 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls_platform_verifier::Verifier;
 
-/// A configuration that trusts the authorities of this machine, and those in the PEM text.
+/// Trusts the system's certificate authorities and the PEM certificates in `authorities`.
 ///
 /// # Errors
-/// The text holds no certificate, or one that cannot be read; this machine has no authorities.
+/// `authorities` has no certificate or an invalid one, or the system has no authorities.
 pub(crate) fn configure(authorities: Option<&str>) -> Result<ClientConfig, &'static str> {
     let own = authorities.map(read).transpose()?.map(|(own, _)| own).unwrap_or_default();
     let provider = Arc::new(aws_lc_rs::default_provider());
     let verifier = Verifier::new_with_extra_roots(own, Arc::clone(&provider))
-        .map_err(|_| "this machine has no certificate authorities; name the store's")?;
+        .map_err(|_| "this machine has no certificate authorities; configure the store's CA certificate")?;
     Ok(builder(provider)?
-        .dangerous() // WHY: the word for any verifier that is no plain list of roots; this one checks all that is to be checked.
+        .dangerous() // required for any custom verifier; this one does the full verification
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth())
 }
 
-/// A configuration that trusts the authorities in the PEM text and no others.
+/// Trusts only the PEM certificates in `authorities`.
 ///
 /// # Errors
-/// The text holds no certificate, or one that cannot be read.
+/// `authorities` has no certificate or an invalid one.
 pub(crate) fn only(authorities: &str) -> Result<ClientConfig, &'static str> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     Ok(builder(provider)?.with_root_certificates(read(authorities)?.1).with_no_client_auth())
@@ -36,17 +36,17 @@ pub(crate) fn only(authorities: &str) -> Result<ClientConfig, &'static str> {
 fn read(pem: &str) -> Result<(Vec<CertificateDer<'static>>, RootCertStore), &'static str> {
     let (mut own, mut store) = (Vec::new(), RootCertStore::empty());
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-        let certificate = certificate.map_err(|_| "the certificate of its authority is not PEM")?;
-        store.add(certificate.clone()).map_err(|_| "the certificate of its authority cannot be read")?;
+        let certificate = certificate.map_err(|_| "its CA certificate is not PEM")?;
+        store.add(certificate.clone()).map_err(|_| "its CA certificate cannot be read")?;
         own.push(certificate);
     }
-    if own.is_empty() { Err("the certificate of its authority is not PEM") } else { Ok((own, store)) }
+    if own.is_empty() { Err("its CA certificate is not PEM") } else { Ok((own, store)) }
 }
 
-/// A configuration that trusts nobody, for addresses without TLS.
+/// Trusts no authority; for addresses without TLS.
 ///
 /// # Errors
-/// None but a defect of ours.
+/// Only because of a bug.
 pub(crate) fn nobody() -> Result<ClientConfig, &'static str> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     Ok(builder(provider)?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())

@@ -1,36 +1,36 @@
-//! Why a store did not do what it was asked.
+//! Errors of external stores.
 
-/// Why a store did not do what it was asked. Nothing in here is a value or a credential.
+/// The reason why a store operation failed. Never contains a secret value or a credential.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Fault {
     /// There is no such secret or version.
     #[error("there is no such secret or version")]
     Absent,
-    /// The version is deleted; with what the store says of it, as JSON text, if it says that.
+    /// The version is deleted. Holds the store's version metadata as JSON, if it sent any.
     #[error("the version is deleted")]
     Deleted(Option<Box<str>>),
-    /// The version is destroyed; with what the store says of it, as JSON text, if it says that.
+    /// The version is destroyed. Holds the store's version metadata as JSON, if it sent any.
     #[error("the version is destroyed")]
     Destroyed(Option<Box<str>>),
     /// The current version is not the one that the write expected.
     #[error("the current version is not the expected one")]
     CasMismatch,
-    /// The request is wrong, in the store's words.
+    /// The request is invalid. Holds the store's message.
     #[error("the store refuses the request: {0}")]
     Invalid(Box<str>),
-    /// The store refuses Keyward's own credentials, or what they may do.
+    /// The store rejects Keyward's own credentials, or they lack permission.
     #[error("the store refuses this server: {0}")]
     Forbidden(&'static str),
     /// The store cannot be reached, is sealed or too slow, or its certificate is not trusted. Nothing was changed.
     #[error("the store is not available: {0}")]
     Unavailable(&'static str),
-    /// A change was sent, and no answer came: nobody knows whether it was done.
-    #[error("the store did not confirm the change ({0}): it may have been done, so look before you repeat it")]
+    /// A write was sent but got no response, so its outcome is unknown.
+    #[error("the store did not confirm the change ({0}): it may have been done, so check before you retry")]
     Unconfirmed(&'static str),
-    /// What came back is not an answer to what was asked. For files: where in the text it is wrong.
-    #[error("what the store gives cannot be read: {0}")]
+    /// The response is invalid. For files, the message gives the position of the error.
+    #[error("the store's data cannot be read: {0}")]
     Protocol(Box<str>),
-    /// A store of this kind cannot do this.
+    /// This kind of store does not support the operation.
     #[error("the store cannot do this: {0}")]
     Unsupported(&'static str),
 }

@@ -1,4 +1,5 @@
-//! A folder of files, each of which is a secret: mounted volumes, and what a machine is started with.
+//! Provider for a directory in which each file is a secret, such as a mounted volume or a machine's startup
+//! credentials.
 
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
@@ -14,32 +15,32 @@ use crate::kv::{Metadata, Value, Which};
 use crate::only_version::{self, only};
 use crate::text::{decode, push_text, room_for};
 
-/// The largest file that is a secret.
+/// Maximum size of a file.
 const BYTES_MAX: usize = 1 << 20;
-/// Most names in a folder.
+/// Maximum number of entries in a directory.
 const NAMES_MAX: usize = 100_000;
 
-/// The entry that has a file's text.
+/// The key that holds the content of a text file.
 pub const TEXT: &str = "value";
-/// The entry that has the bytes of a file that is no text, in Base64.
+/// The key that holds the content of a binary file, in Base64.
 pub const BYTES: &str = "base64";
 
-/// A folder of files. They are read anew for each request.
+/// A directory of files, which are read again for each request.
 #[derive(Clone, Debug)]
 pub struct Files {
     folder: Folder,
 }
 
 impl Files {
-    /// The files at `path` below the folder that is configured.
+    /// Creates a provider for `path` below the configured directory.
     pub fn new(configured: &Path, path: &str) -> Self {
         Self { folder: Folder::new(configured, &PathBuf::from(path)) }
     }
 
-    /// The value of a secret: one entry.
+    /// Reads a secret, which has a single key.
     ///
     /// # Errors
-    /// There is no such file, or it cannot be read.
+    /// The file does not exist or cannot be read.
     pub async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
         named(path)?;
         let path = path.to_owned();
@@ -55,7 +56,7 @@ impl Files {
         Ok(only_version::value(entry(&bytes), stamp.modified()))
     }
 
-    /// What is known of a secret but its value.
+    /// Reads a secret's metadata.
     ///
     /// # Errors
     /// As [`Files::read`].
@@ -66,10 +67,10 @@ impl Files {
         found.await.map(|stamp: Stamp| only_version::metadata(stamp.modified()))
     }
 
-    /// The names in a folder, sorted; those of folders end with a slash, as its own path does.
+    /// Lists a folder, sorted. The folder's path and the names of subfolders end with a slash.
     ///
     /// # Errors
-    /// There is nothing in it, or it cannot be read.
+    /// The folder is empty or cannot be read.
     pub async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
         let below = folder.strip_suffix('/').unwrap_or(folder).to_owned();
         if !below.is_empty() {
@@ -81,7 +82,8 @@ impl Files {
     }
 }
 
-/// That each file has one name only. WHY: Kubernetes keeps the files of a volume in folders like `..data`, to which links lead.
+/// Rejects paths that would give a file a second name. Kubernetes stores the files of a volume in directories like
+/// `..data` and links to them.
 fn named(path: &str) -> Result<(), Fault> {
     let hidden = |name: &str| name.is_empty() || name == "." || name.starts_with("..");
     if path.split('/').any(hidden) { Err(Fault::Absent) } else { Ok(()) }
@@ -98,7 +100,7 @@ fn names(folder: &Folder, below: &str) -> Result<Vec<String>, Fault> {
         }
         let kind = match entry.file_type() {
             FileType::Symlink | FileType::Unknown => {
-                // One that leads nowhere, or out of the folder, is no secret.
+                // Skip links that are dangling or lead out of the directory.
                 let Ok(found) = open(&directory, Path::new(name), OFlags::PATH) else { continue };
                 let Ok(data) = found.metadata() else { continue };
                 FileType::from_raw_mode(std::os::unix::fs::MetadataExt::mode(&data))
@@ -117,7 +119,7 @@ fn names(folder: &Folder, below: &str) -> Result<Vec<String>, Fault> {
     Ok(names)
 }
 
-/// What a file's content is as a secret: the text of a JSON object with one entry.
+/// Converts a file's content to a JSON object with one key.
 fn entry(bytes: &SecretBytes) -> SecretBytes {
     let bytes = bytes.expose();
     let mut held = SecretBytes::new(Vec::new());
@@ -142,10 +144,10 @@ fn entry(bytes: &SecretBytes) -> SecretBytes {
     out
 }
 
-/// The text of a file, if it is one. That of a single line is without the line's end.
+/// Decodes a text file; `None` if the file is binary. A single line loses its trailing newline.
 ///
-/// WHY: editors and `echo` end the line of a password, and whoever sends that gets "wrong password". A private key in PEM must
-/// keep its last end of line: OpenSSH refuses it without.
+/// Editors and `echo` add a newline to a password, which would make it wrong. A private key in PEM must keep its final
+/// newline, or OpenSSH rejects it.
 fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
     let text = decode(bytes).ok()?;
     if text.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r')) {

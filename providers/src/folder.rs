@@ -1,4 +1,4 @@
-//! A folder of this machine that secrets are read from: nothing outside of it is opened, and nobody waits for it for long.
+//! Reads secrets from a local directory, with timeouts and without opening anything outside of it.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read as _};
@@ -15,29 +15,29 @@ use tokio::sync::Semaphore;
 
 use crate::Fault;
 
-/// How long a file must have stood as it is before it counts as whole. WHY: editors empty a file first and fill it then.
+/// How long a file must be unchanged to count as complete. Editors truncate a file before they write it.
 const QUIET: Duration = Duration::from_millis(50);
-/// The same for an empty one: in `decrypt x > file` the shell makes that before the program begins.
+/// The same for an empty file: in `decrypt x > file` the shell creates it before the program starts.
 const QUIET_EMPTY: Duration = Duration::from_secs(1);
-/// How often a file that changes is looked at.
+/// Delay between attempts to read a file that is changing.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Attempts to read a file that keeps changing: two seconds in all.
 const ATTEMPTS_MAX: usize = 200;
-/// How long a disk may take. One over a network may take for ever.
+/// Timeout for disk access. A network file system may hang forever.
 const ANSWER: Duration = Duration::from_secs(5);
-/// How many may wait for the disk at once.
+/// Maximum number of concurrent disk accesses.
 const READERS: usize = 8;
 const GONE: Fault = Fault::Unavailable("the disk does not answer");
 const BUSY: Fault = Fault::Unavailable("the file is being written; try again");
 
-/// What tells one state of a file from another.
+/// File metadata that changes whenever the file does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Stamp {
     device: u64,
     inode: u64,
     length: u64,
     modified: (i64, i64),
-    /// Nobody can set this one back.
+    /// The ctime, which users cannot set.
     changed: (i64, i64),
 }
 
@@ -59,7 +59,8 @@ impl Stamp {
         Timestamp(seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds))
     }
 
-    /// Whether it was changed a moment ago. WHY: files have the time of the machine, not that of the server's clock.
+    /// Whether the file changed very recently. Uses the system time, as file timestamps do, and not the server's
+    /// `Clock`.
     fn is_fresh(&self) -> bool {
         let (Ok(seconds), Ok(nanoseconds)) = (u64::try_from(self.changed.0), u32::try_from(self.changed.1)) else {
             return false;
@@ -70,15 +71,15 @@ impl Stamp {
     }
 }
 
-/// What one look at a file came to.
+/// The result of one attempt to read a file.
 pub(crate) enum Look<T> {
-    /// It stands still.
+    /// The file was stable, or the attempt failed for good.
     Done(Result<T, Fault>),
-    /// It is being written.
+    /// The file is being written.
     Moving,
 }
 
-/// A folder that is configured, and the place below it that a mount names.
+/// A configured directory, and a mount's path below it.
 #[derive(Clone, Debug)]
 pub(crate) struct Folder {
     configured: PathBuf,
@@ -92,19 +93,19 @@ impl Folder {
         Self { configured: configured.to_owned(), below: below.to_owned(), readers }
     }
 
-    /// Looks until the file stands still. The looks run on threads that may wait for a disk.
+    /// Runs `read` on a blocking thread, and retries while the file is being written.
     pub(crate) async fn look<T: Send + 'static>(
         &self,
-        look: impl Fn(&Self) -> Look<T> + Send + Sync + 'static,
+        read: impl Fn(&Self) -> Look<T> + Send + Sync + 'static,
     ) -> Result<T, Fault> {
-        let look = Arc::new(look);
+        let read = Arc::new(read);
         let attempt = || async {
-            let (folder, look) = (self.clone(), Arc::clone(&look));
+            let (folder, read) = (self.clone(), Arc::clone(&read));
             let found = tokio::time::timeout(ANSWER, async {
                 let turn = Arc::clone(&folder.readers).acquire_owned().await;
                 tokio::task::spawn_blocking(move || {
                     let _turn = turn; // held until the read returns, even after a timeout
-                    look(&folder)
+                    read(&folder)
                 })
                 .await
             });
@@ -118,7 +119,7 @@ impl Folder {
         attempt.retry(ConstantBuilder::new().with_delay(PAUSE).with_max_times(ATTEMPTS_MAX - 1)).await?
     }
 
-    /// The configured folder, or the mount's own below it.
+    /// Opens a directory below the configured one.
     fn directory(&self, below: &Path) -> Result<File, Fault> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let configured = openat2(CWD, &self.configured, flags, Mode::empty(), ResolveFlags::empty());
@@ -129,17 +130,17 @@ impl Folder {
         open(&File::from(configured), below, flags)
     }
 
-    /// Opens a file that must be the one that the mount names.
+    /// Opens the mount's path as a file.
     pub(crate) fn own_file(&self) -> Result<(File, Stamp), Fault> {
         regular(&self.directory(Path::new("."))?, &self.below)
     }
 
-    /// Opens a file in the folder that the mount names. No link leads out of that.
+    /// Opens a file in the mount's directory. Links must not lead out of that directory.
     pub(crate) fn file(&self, path: &str) -> Result<(File, Stamp), Fault> {
         regular(&self.own_directory()?, Path::new(path))
     }
 
-    /// The folder that the mount names.
+    /// Opens the mount's directory.
     pub(crate) fn own_directory(&self) -> Result<File, Fault> {
         self.directory(&self.below).map_err(|fault| match fault {
             Fault::Absent => Fault::Unavailable("the folder is not there"),
@@ -148,7 +149,7 @@ impl Folder {
     }
 }
 
-/// Opens what is at a path below a folder.
+/// Opens a path, which must resolve to something below `folder`.
 pub(crate) fn open(folder: &File, path: &Path, flags: OFlags) -> Result<File, Fault> {
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
@@ -156,14 +157,14 @@ pub(crate) fn open(folder: &File, path: &Path, flags: OFlags) -> Result<File, Fa
     loop {
         match openat2(folder, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
             Ok(file) => return Ok(File::from(file)),
-            // Somebody moves a folder meanwhile.
+            // A directory was renamed concurrently.
             Err(Errno::AGAIN | Errno::INTR) if tries < 100 => tries += 1,
             Err(error) => return Err(fault(error)),
         }
     }
 }
 
-/// Opens a regular file. WHY twice: to open a pipe or a device can wait or do something.
+/// Opens a regular file. Checks the type first, because opening a pipe or device can block or have side effects.
 fn regular(folder: &File, path: &Path) -> Result<(File, Stamp), Fault> {
     let found = open(folder, path, OFlags::PATH)?;
     let kind = found.metadata().map_err(|error| io(&error))?.file_type();
@@ -181,9 +182,9 @@ fn regular(folder: &File, path: &Path) -> Result<(File, Stamp), Fault> {
     Ok((file, stamp))
 }
 
-const NOT_A_FILE: Fault = Fault::Unavailable("this is a pipe, socket or device and no file");
+const NOT_A_FILE: Fault = Fault::Unavailable("this is a pipe, socket or device, not a file");
 
-/// What a file has in it, if it stands still meanwhile.
+/// Reads a file's content, unless it changed recently or changes during the read.
 pub(crate) fn content(file: &File, stamp: &Stamp, bytes_max: usize, too_large: &'static str) -> Look<SecretBytes> {
     let length = usize::try_from(stamp.length).unwrap_or(usize::MAX);
     if length > bytes_max {
@@ -193,7 +194,7 @@ pub(crate) fn content(file: &File, stamp: &Stamp, bytes_max: usize, too_large: &
         return Look::Moving;
     }
     let mut bytes = SecretBytes::new(Vec::with_capacity(length + 1));
-    // Never more than there was: the buffer does not grow.
+    // Limit the read so that the buffer never grows.
     let read = file.take(stamp.length + 1).read_to_end(bytes.expose_mut());
     match (read, Stamp::of(file)) {
         (Ok(read), Ok(after)) if read == length && after == *stamp => Look::Done(Ok(bytes)),
@@ -206,20 +207,20 @@ fn fault(error: Errno) -> Fault {
     io(&error.into())
 }
 
-/// An error of the disk. Paths are no part of it.
+/// Converts an I/O error, without revealing paths.
 pub(crate) fn io(error: &std::io::Error) -> Fault {
     match (error.kind(), error.raw_os_error().map(Errno::from_raw_os_error)) {
         (ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidFilename | ErrorKind::InvalidInput, _) => {
             Fault::Absent
         }
         (ErrorKind::PermissionDenied, _) => {
-            Fault::Forbidden("the server may not read this file: look at its owner and mode")
+            Fault::Forbidden("the server may not read this file: check its owner and mode")
         }
         (_, Some(Errno::XDEV | Errno::LOOP)) => {
-            Fault::Forbidden("a link leads out of the configured folder, or in a circle")
+            Fault::Forbidden("a link leads out of the configured folder, or forms a loop")
         }
         (_, Some(Errno::NOSYS)) => Fault::Unavailable("the kernel lacks openat2: it must be Linux 5.6 or newer"),
         (_, Some(Errno::NXIO)) => NOT_A_FILE,
-        _ => Fault::Unavailable("the disk refuses to read this file"),
+        _ => Fault::Unavailable("an I/O error occurred while reading this file"),
     }
 }

@@ -1,109 +1,108 @@
-//! What a store of keys and values is asked, and what it says.
+//! Requests and responses common to all key-value stores.
 
 use std::collections::BTreeMap;
 
 use keyward_model::{SecretBytes, Timestamp};
 
-/// Which version is read.
+/// Selects the version to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Which {
-    /// The current one.
+    /// The current version.
     Current,
-    /// That of this number, which is not 0.
+    /// The version with this number, which is not 0.
     Version(u64),
 }
 
 /// The value of a version.
 #[derive(Debug)]
 pub struct Value {
-    /// All entries: the text of a JSON object.
+    /// The key-value pairs, as a JSON object.
     pub data: SecretBytes,
-    /// Which version it is; `None` where the store keeps no versions.
+    /// The version; `None` if the store is unversioned.
     pub version: Option<Version>,
-    /// What the store says of the version, as the text of a JSON object.
+    /// The store's version metadata, as a JSON object.
     pub metadata: Option<Box<str>>,
 }
 
 /// A version without its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Version {
-    /// 1, 2, 3 …
+    /// The version number, starting at 1.
     pub number: u64,
-    /// When it was written.
+    /// The creation time.
     pub created: Timestamp,
-    /// Since when it is deleted, or when it will be.
+    /// The time of a past or scheduled deletion.
     pub deletion: Option<Timestamp>,
-    /// Whether its value is gone for good.
+    /// Whether the value is permanently destroyed.
     pub destroyed: bool,
 }
 
-/// All that is known of a secret but its values.
+/// A secret's metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Metadata {
     /// The newest version's number; 0 if there was none.
     pub current: u64,
-    /// The oldest version's number as the store shows it.
+    /// The oldest version's number, as the store reports it.
     pub oldest: u64,
-    /// The versions that are left, by ascending number.
+    /// The remaining versions, in ascending order.
     pub versions: Vec<Version>,
-    /// When it was made.
+    /// The creation time.
     pub created: Timestamp,
-    /// When it last changed.
+    /// The time of the last change.
     pub updated: Timestamp,
-    /// Versions kept; 0 leaves it to the mount.
+    /// Number of versions to keep; 0 means the mount's default.
     pub max_versions: u32,
-    /// Whether every write must bring `cas`.
+    /// Whether every write must set `cas`.
     pub cas_required: bool,
-    /// Seconds until a new version is deleted; 0 leaves it to the mount.
+    /// Seconds until a new version is deleted; 0 means the mount's default.
     pub delete_version_after: i64,
-    /// The notes of its owners.
+    /// The custom metadata.
     pub custom: BTreeMap<String, String>,
-    /// All that as the store says it: the text of a JSON object.
+    /// The store's original JSON object with all of the above.
     pub shown: Box<str>,
 }
 
-/// What is to be changed. The path says where.
+/// A change to a secret.
 #[derive(Debug)]
 pub enum Change<'a> {
-    /// A new version with these entries: the text of a JSON object. `cas`: only if that is the current version; 0: only if there
-    /// is none.
+    /// Writes a new version. With `cas`, only if that is the current version; 0 means only if there is none.
     Write {
-        /// The entries.
+        /// The key-value pairs, as a JSON object.
         data: &'a SecretBytes,
-        /// The version that is expected.
+        /// The expected current version.
         cas: Option<u64>,
     },
-    /// A new version that is the current one with these changes, by RFC 7396.
+    /// Writes a new version by applying a JSON merge patch (RFC 7396) to the current one.
     Patch {
-        /// The changes.
+        /// The merge patch.
         data: &'a SecretBytes,
-        /// The version that is expected.
+        /// The expected current version.
         cas: Option<u64>,
     },
-    /// Deletes the current version, or these. They can come back.
+    /// Soft-deletes these versions, or the current one.
     Delete(Option<&'a [u64]>),
-    /// Brings deleted versions back.
+    /// Restores deleted versions.
     Undelete(&'a [u64]),
-    /// Destroys the values of these versions for good.
+    /// Permanently destroys the values of these versions.
     Destroy(&'a [u64]),
-    /// Removes the secret with all its versions and settings for good.
+    /// Permanently removes the secret with all its versions and metadata.
     Remove,
-    /// Sets or patches its settings: the text of a JSON object with the members of KV version 2.
+    /// Sets or patches the secret's metadata.
     Describe {
-        /// The members.
+        /// A JSON object with the metadata fields of KV version 2.
         settings: &'a str,
-        /// Whether members that are missing in `custom_metadata` stay.
+        /// Whether to keep the keys of `custom_metadata` that are not mentioned.
         patch: bool,
     },
 }
 
-/// What came of a change.
+/// The result of a change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Changed {
-    /// The version that was made.
+    /// The version that was created.
     pub version: Option<u64>,
-    /// What the store says of it: the text of a JSON object.
+    /// The store's metadata of that version, as a JSON object.
     pub shown: Option<Box<str>>,
-    /// What the store warns of.
+    /// The store's warnings.
     pub warnings: Vec<String>,
 }

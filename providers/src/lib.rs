@@ -1,5 +1,6 @@
-//! Other places where secrets stand: OpenBao, HashiCorp Vault, YAML files and folders of files. Each is asked in the same words
-//! ([`kv`]) and refuses in the same words ([`Fault`]). Whether somebody may ask is decided elsewhere.
+//! Clients for external secret stores: OpenBao, HashiCorp Vault, YAML files and directories of files.
+//!
+//! All share the types in [`kv`] and the error [`Fault`]. Authorisation is the caller's job.
 
 mod fault;
 #[cfg(test)]

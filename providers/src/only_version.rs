@@ -1,4 +1,4 @@
-//! Secrets without versions, as a store with versions shows the first one.
+//! Presents an unversioned secret as version 1 of a versioned one.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use keyward_model::{SecretBytes, Timestamp};
 use crate::Fault;
 use crate::kv::{Metadata, Value, Version, Which};
 
-/// That the only version is asked for.
+/// Checks that `which` selects the only version.
 pub(crate) fn only(which: Which) -> Result<(), Fault> {
     match which {
         Which::Current | Which::Version(1) => Ok(()),

@@ -1,22 +1,22 @@
-//! Text as people's editors save it, and as JSON has it.
+//! Decoding of text files, and encoding of JSON strings.
 
 use std::borrow::Cow;
 
-/// Why bytes are not text.
+/// The reason why bytes are not supported text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NotText {
-    /// They begin as UTF-32 does.
+    /// The byte order mark is that of UTF-32.
     Utf32,
-    /// They begin as UTF-16 does, and are none.
+    /// The byte order mark is that of UTF-16, but the content is invalid.
     Utf16,
-    /// They are not UTF-8 from this byte on.
+    /// Invalid UTF-8 at this offset.
     Utf8(usize),
 }
 
-/// The text of a file, without its byte order mark: UTF-8, or UTF-16 where the mark says so, as Windows saves it.
+/// Decodes a file as UTF-8, or as UTF-16 (common on Windows) if its byte order mark says so. Strips the mark.
 ///
 /// # Errors
-/// [`NotText`].
+/// The encoding is invalid or unsupported.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText::Utf32),
@@ -42,12 +42,12 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     Ok(text)
 }
 
-/// Appends a text as JSON has it.
+/// Appends `text` as a JSON string.
 pub(crate) fn push_text(out: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(out, text).ok(); // memory takes all
+    serde_json::to_writer(out, text).ok(); // writing to a vector cannot fail
 }
 
-/// At least as many bytes as a text has in JSON. WHY: a buffer that grows leaves copies behind that nobody wipes.
+/// Returns an upper bound for the length of `text` as a JSON string. A buffer that grows would leave unwiped copies.
 pub(crate) fn room_for(text: &str) -> usize {
     let escaped = |byte: u8| match byte {
         b'"' | b'\\' => 2,
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_has_the_encoding_that_its_mark_says() {
+    fn decodes_by_byte_order_mark() {
         let utf16 = |unit: fn(u16) -> [u8; 2]| "\u{feff}pä𝄞\r\n".encode_utf16().flat_map(unit).collect::<Vec<_>>();
         for bytes in [
             "pä𝄞\r\n".as_bytes().to_vec(),

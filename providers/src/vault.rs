@@ -1,5 +1,6 @@
-//! The KV engines of OpenBao and HashiCorp Vault, versions 1 and 2. Reading order: this file (what is asked), `answer` (what it
-//! means), `session` (who asks), `wire` and `path` (how).
+//! Client for the KV engines (versions 1 and 2) of OpenBao and HashiCorp Vault.
+//!
+//! This file builds the requests, `transport` sends them, `response` parses the responses, and `session` logs in.
 
 mod answer;
 mod path;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use http::Method;
 use keyward_model::{Clock, SecretBytes, Timestamp};
+use keyward_outbound::{Address, Response, Service};
 use serde::Deserialize;
 
 pub use self::session::Login;
@@ -21,29 +23,28 @@ use self::session::Sessions;
 use self::wire::Wire;
 use crate::Fault;
 use crate::kv::{Change, Changed, Metadata, Value, Which};
-use keyward_outbound::{Address, Response, Service};
 
-/// How long the store may take for one request, a log-in on the way included. Callers get an answer within five seconds.
+/// Timeout for one request, including any login, so that callers get a response within five seconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(4);
 
-/// Where a store is.
+/// The connection settings of a store.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Its address, or several that lead to the same data, divided by commas.
+    /// One address, or several comma-separated ones that serve the same data.
     pub address: String,
-    /// The path of the KV engine there.
+    /// The mount path of the KV engine in the store.
     pub mount: String,
-    /// Its namespace there.
+    /// The namespace in the store.
     pub namespace: Option<String>,
-    /// The certificates of its authority in PEM form, beside those that this machine trusts.
+    /// CA certificates in PEM, trusted in addition to the system's.
     pub ca_cert: Option<String>,
-    /// Whether only `https` will do.
+    /// Whether only `https` is allowed.
     pub strict: bool,
-    /// The version of the engine, if it is known. Else the store is asked once.
+    /// The engine's version, if known. Otherwise it is queried once.
     pub engine: Option<Engine>,
 }
 
-/// Which KV engine it is.
+/// The version of a KV engine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Engine {
     /// Version 1: one value for each secret.
@@ -52,7 +53,7 @@ pub enum Engine {
     V2,
 }
 
-/// A KV engine of another server, with Keyward's own session there. Clones are the same store; all threads share it.
+/// A KV engine on another server, with Keyward's session there. Clones share all state, across threads.
 #[derive(Clone)]
 pub struct Vault {
     wire: Arc<Wire>,
@@ -64,10 +65,10 @@ pub struct Vault {
 }
 
 impl Vault {
-    /// Prepares everything; nothing is sent yet.
+    /// Creates a client. Nothing is sent yet.
     ///
     /// # Errors
-    /// [`Fault::Invalid`]: what is wrong with the settings.
+    /// [`Fault::Invalid`] if the settings are invalid.
     pub fn new(settings: &Settings, login: Login, clock: Arc<dyn Clock>) -> Result<Self, Fault> {
         let invalid = |why: &str| Fault::Invalid(why.into());
         let addresses = Address::parse_all(&settings.address, settings.strict).map_err(invalid)?;
@@ -82,10 +83,10 @@ impl Vault {
         Ok(Self { wire, sessions, engine: Arc::new(engine), base: base.into(), mount: mount.into() })
     }
 
-    /// Asks the store which engine is mounted there. That also shows whether the store answers and takes Keyward's credentials.
+    /// Queries the engine's version. This also checks that the store is reachable and accepts Keyward's credentials.
     ///
     /// # Errors
-    /// It is not available; there is no such mount, or Keyward has no access to it.
+    /// The store is unavailable, the mount does not exist, or Keyward has no access to it.
     pub async fn ask_engine(&self) -> Result<Engine, Fault> {
         #[derive(Deserialize)]
         struct Mount {
@@ -101,12 +102,12 @@ impl Vault {
         }
         let mut url = "/v1/sys/internal/ui/mounts/".to_owned();
         path::push(&mut url, &self.mount)?;
-        let answer = self.call(Method::GET, url, None).await?;
-        if answer.status == http::StatusCode::FORBIDDEN {
+        let response = self.call(Method::GET, url, None).await?;
+        if response.status == http::StatusCode::FORBIDDEN {
             return Err(Fault::Forbidden("it has no access to that mount, or there is none"));
         }
-        let mount = answer::parse::<answer::Envelope<Mount>>(answer::succeeded(&answer)?)?.data;
-        let mount = mount.ok_or_else(|| Fault::Protocol("there is no mount in it".into()))?;
+        let mount = answer::parse::<answer::Envelope<Mount>>(answer::succeeded(&response)?)?.data;
+        let mount = mount.ok_or_else(|| Fault::Protocol("the response has no mount".into()))?;
         if mount.path.trim_matches('/') != &*self.mount {
             return Err(Fault::Invalid(format!("the store has no mount `{}`", self.mount).into()));
         }
@@ -114,16 +115,14 @@ impl Vault {
         match (&*mount.r#type, version.as_str().unwrap_or_default()) {
             ("kv", "2") => Ok(Engine::V2),
             ("kv", "" | "1") | ("generic", _) => Ok(Engine::V1),
-            (other, _) => {
-                Err(Fault::Invalid(format!("the mount `{}` is no KV engine but `{other}`", self.mount).into()))
-            }
+            (other, _) => Err(Fault::Invalid(format!("the mount `{}` has type `{other}`, not KV", self.mount).into())),
         }
     }
 
-    /// The value of a version.
+    /// Reads the value of a version.
     ///
     /// # Errors
-    /// There is none, or the store does not give it.
+    /// The version does not exist, or the request fails.
     pub async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
         match (self.engine().await?, which) {
             (Engine::V1, Which::Current) => {
@@ -134,7 +133,7 @@ impl Vault {
                 let mut url = self.url("data/", path)?;
                 match which {
                     Which::Current => {}
-                    // The store would give the current one.
+                    // The store would return the current version.
                     Which::Version(0) => return Err(Fault::Absent),
                     Which::Version(number) => url.push_str(&format!("?version={number}")),
                 }
@@ -143,10 +142,10 @@ impl Vault {
         }
     }
 
-    /// What is known of a secret but its values.
+    /// Reads a secret's metadata.
     ///
     /// # Errors
-    /// There is no such secret; KV version 1 keeps no metadata; the store does not answer.
+    /// The secret does not exist, the engine is KV version 1, or the request fails.
     pub async fn metadata(&self, path: &str) -> Result<Metadata, Fault> {
         match self.engine().await? {
             Engine::V1 => Err(Fault::Unsupported("KV version 1 keeps no metadata")),
@@ -154,10 +153,10 @@ impl Vault {
         }
     }
 
-    /// The names in a folder, sorted; those of folders end with a slash. The mount itself is the empty folder.
+    /// Lists a folder, sorted. Names of subfolders end with a slash. The empty path is the mount's root.
     ///
     /// # Errors
-    /// [`Fault::Absent`]: nothing is there; the store does not answer.
+    /// [`Fault::Absent`] if the folder is empty, or the request fails.
     pub async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
         let below = if self.engine().await? == Engine::V1 { "" } else { "metadata/" };
         let folder = folder.strip_suffix('/').unwrap_or(folder);
@@ -171,7 +170,7 @@ impl Vault {
     /// Changes a secret.
     ///
     /// # Errors
-    /// The store refuses it, cannot do it, or does not answer: then nobody knows whether it was done.
+    /// The store rejects or does not support the change. If it does not respond, the outcome is unknown.
     pub async fn change(&self, path: &str, change: Change<'_>) -> Result<Changed, Fault> {
         let (method, url, body) = match (self.engine().await?, change) {
             (Engine::V1, Change::Write { data, cas: None }) => {
@@ -205,10 +204,10 @@ impl Vault {
         answer::changed(&self.call(method, url, body).await?)
     }
 
-    /// The settings of the engine, as the store says them: the text of a JSON object.
+    /// Reads the engine's configuration, as the store's JSON object.
     ///
     /// # Errors
-    /// KV version 1 has none; the store does not answer.
+    /// The engine is KV version 1, or the request fails.
     pub async fn config(&self) -> Result<Box<str>, Fault> {
         match self.engine().await? {
             Engine::V1 => Err(Fault::Unsupported("KV version 1 has no settings")),
@@ -216,10 +215,10 @@ impl Vault {
         }
     }
 
-    /// Changes them: the members of a JSON object.
+    /// Updates the engine's configuration from a JSON object.
     ///
     /// # Errors
-    /// The store refuses it, or does not answer: then nobody knows whether it was done.
+    /// The store rejects the change. If it does not respond, the outcome is unknown.
     pub async fn configure(&self, settings: &str) -> Result<Changed, Fault> {
         let body = Some(joined(&[settings.as_bytes()]));
         match self.engine().await? {
@@ -228,20 +227,20 @@ impl Vault {
         }
     }
 
-    /// When the session ends unless it is renewed. `None`: never, or there is none now.
+    /// Returns when the session expires unless renewed; `None` if it never expires or there is no session.
     pub fn session_ends(&self) -> Option<Timestamp> {
         self.sessions.ends()
     }
 
-    /// Gives the session back, if Keyward began it. The next request begins another one.
+    /// Revokes the session's token if Keyward obtained it by login. The next request logs in again.
     pub async fn end_session(&self) {
         self.sessions.end().await;
     }
 
-    /// Keeps the session while nobody needs it. To be called about once a minute: a given token that is not renewed ends for good.
+    /// Keeps an idle session alive. Call it about once a minute: a configured token that expires cannot be replaced.
     ///
     /// # Errors
-    /// The store does not take Keyward's credentials, or does not answer.
+    /// The store rejects Keyward's credentials or does not respond.
     pub async fn keep_session(&self) -> Result<(), Fault> {
         self.sessions.keep().await
     }
@@ -262,22 +261,22 @@ impl Vault {
         Ok(url)
     }
 
-    /// Sends a request in Keyward's session. Where the store does not know that any more, it is begun anew once.
+    /// Sends a request with the session's token. If the store rejects the token, starts a new session and retries once.
     async fn call(&self, method: Method, url: String, body: Option<SecretBytes>) -> Result<Response, Fault> {
         let mut request = self.wire.request(method, url, ANSWER_WITHIN);
         if let Some(body) = body {
             request = request.with_body(body);
         }
-        // Each part ends by then. One timer around all would cost as much as a tenth of the store's time.
+        // Each step enforces the deadline itself. An enclosing timer would add a tenth of the store's response time.
         let until = request.until();
         let session = self.sessions.get(until).await?;
-        let answer = self.wire.send(request.clone(), Some(&session.token)).await?;
-        if !answer::is_dead_token(&answer) {
-            return Ok(answer);
+        let response = self.wire.send(request.clone(), Some(&session.token)).await?;
+        if !answer::is_dead_token(&response) {
+            return Ok(response);
         }
         let session = self.sessions.instead_of(&session, until).await?;
-        let answer = self.wire.send(request, Some(&session.token)).await?;
-        if answer::is_dead_token(&answer) { Err(self.sessions.refuse(&session)) } else { Ok(answer) }
+        let response = self.wire.send(request, Some(&session.token)).await?;
+        if answer::is_dead_token(&response) { Err(self.sessions.refuse(&session)) } else { Ok(response) }
     }
 }
 
@@ -297,7 +296,7 @@ fn versions(which: &[u64]) -> SecretBytes {
     joined(&[br#"{"versions":["#, numbers.as_bytes(), b"]}"])
 }
 
-/// One buffer of the right size: one that grows leaves parts behind.
+/// Concatenates into a buffer of the exact size: one that grows would leave unwiped copies.
 fn joined(parts: &[&[u8]]) -> SecretBytes {
     SecretBytes::new(parts.concat())
 }

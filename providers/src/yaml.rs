@@ -1,4 +1,4 @@
-//! A YAML file whose texts are secrets: for development.
+//! Provider for secrets in a YAML file, meant for development.
 
 mod tree;
 
@@ -18,16 +18,16 @@ use crate::folder::{Folder, Look, Stamp, content};
 use crate::kv::{Metadata, Value, Which};
 use crate::only_version::{self, only};
 
-/// The largest file that is read.
+/// Maximum size of the file.
 const BYTES_MAX: usize = 4 << 20;
-/// A file that was read so long after it was first seen does not change any more without another stamp. File systems note times
-/// in steps of up to two seconds.
+/// Once a stamp has been observed for this long, the content cannot change without changing the stamp. File timestamps
+/// have a resolution of up to two seconds.
 const SETTLED: Duration = Duration::from_secs(3);
 
-/// WHY: not "no such secret", which callers may believe for good. The file may be in the middle of being written.
+/// Not "no such secret", which callers may treat as permanent: the file may be in the middle of a write.
 const EMPTY: Fault = Fault::Unavailable("the YAML file is empty");
 
-/// A YAML file. It is read when it changed, by the request that comes next.
+/// A YAML file. The first request after a change parses it again.
 #[derive(Clone, Debug)]
 pub struct Yaml {
     folder: Folder,
@@ -35,30 +35,30 @@ pub struct Yaml {
     seen: Arc<Mutex<Option<Seen>>>,
 }
 
-/// The file as it was last read.
+/// The cached result of the last read.
 #[derive(Debug)]
 struct Seen {
     stamp: Stamp,
     /// When this stamp was first seen.
     since: Instant,
-    /// Whether the content cannot be another one with the same stamp.
+    /// Whether an unchanged stamp guarantees unchanged content.
     settled: bool,
-    /// What the content hashes to, with a key of this process.
+    /// A hash of the content, with a random key.
     sum: u64,
     hasher: RandomState,
     found: Result<Arc<Tree>, Fault>,
 }
 
 impl Yaml {
-    /// The file at `path` below the folder that is configured.
+    /// Creates a provider for the file at `path` below the configured directory.
     pub fn new(configured: &Path, path: &str) -> Self {
         Self { folder: Folder::new(configured, &PathBuf::from(path)), name: path.into(), seen: Arc::default() }
     }
 
-    /// The value of a secret.
+    /// Reads a secret.
     ///
     /// # Errors
-    /// There is none; the file is not there, or says where it is wrong.
+    /// The secret does not exist, or the file is missing or invalid.
     pub async fn read(&self, path: &str, which: Which) -> Result<Value, Fault> {
         let (tree, written) = self.tree().await?;
         let entries = tree.entries(path).ok_or(Fault::Absent)?;
@@ -66,7 +66,7 @@ impl Yaml {
         Ok(only_version::value(SecretBytes::new(entries.expose().clone()), written))
     }
 
-    /// What is known of a secret but its value.
+    /// Reads a secret's metadata.
     ///
     /// # Errors
     /// As [`Yaml::read`].
@@ -75,7 +75,7 @@ impl Yaml {
         tree.entries(path).map(|_| only_version::metadata(written)).ok_or(Fault::Absent)
     }
 
-    /// The names in a folder, sorted; those of folders end with a slash, as its own path does.
+    /// Lists a folder, sorted. The folder's path and the names of subfolders end with a slash.
     ///
     /// # Errors
     /// As [`Yaml::read`].
@@ -84,7 +84,7 @@ impl Yaml {
         if names.is_empty() { Err(Fault::Absent) } else { Ok(names) }
     }
 
-    /// The file as it is now, and when it was written.
+    /// Returns the file's current content and its modification time.
     async fn tree(&self) -> Result<(Arc<Tree>, Timestamp), Fault> {
         let (name, seen) = (Arc::clone(&self.name), Arc::clone(&self.seen));
         self.folder.look(move |folder| look(folder, &name, &seen)).await
@@ -92,7 +92,7 @@ impl Yaml {
 }
 
 fn look(folder: &Folder, name: &str, seen: &Mutex<Option<Seen>>) -> Look<(Arc<Tree>, Timestamp)> {
-    // Held while the file is read: whoever comes meanwhile gets the same.
+    // Held during the read, so that concurrent requests share its result.
     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
     let (file, stamp) = match folder.own_file() {
         Ok(opened) => opened,

@@ -1,8 +1,8 @@
-//! What a put and a point read cost, by the number of rows that are there already.
+//! Benchmarks of puts and point reads, by the number of existing rows.
 //!
-//! A put is what a KV write is: one secret row (16 + 32 bytes of key, 200 of body) and one version blob (60 + 300).
-//! `apply/64` divided by 64 is the cost of one put when many clients write; `apply/1` when one does. What the database costs comes
-//! on top: a thread settles beside it, as in the server.
+//! A put models a KV write: one secret row (16 + 32 bytes of key, 200 of body) and one version blob (60 + 300).
+//! `apply/64` divided by 64 is the cost of one put with many clients, and `apply/1` with one. The cost of SQLite is
+//! additional: a background thread flushes the memtable, as in the server.
 
 #![expect(clippy::unwrap_used, reason = "a failing set-up fails the benchmark")]
 
@@ -46,7 +46,7 @@ impl Load {
         load
     }
 
-    /// One command each that puts a new version of the secrets `which`.
+    /// Builds one command per secret in `which`, each writing a new version.
     fn puts(&mut self, which: &[u64]) -> Vec<Command> {
         let mut sum = self.writer.sum();
         let mut commands = Vec::with_capacity(which.len());
@@ -103,7 +103,7 @@ impl Load {
     }
 }
 
-/// A folder of a few, and a sealed name without order.
+/// Builds a key from one of 100 folders and a pseudorandom sealed name.
 fn key(number: u64) -> Vec<u8> {
     let mut key = vec![0; 48];
     key[0] = (number % 100) as u8;

@@ -1,4 +1,4 @@
-//! The database under the [memtable](crate::memtable), and the only connection that writes to it.
+//! The SQLite database below the [memtable](crate::memtable), and the only connection that writes to it.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -16,28 +16,28 @@ use crate::sql::{PerTable, per_table};
 use crate::store::private;
 use crate::{Position, StoreError, connect, lookup, migrate};
 
-/// What writes to the database. After any error but [`StoreError::DiskFull`] it refuses all further work: a failed write
-/// leaves the disk in doubt, and a commit that seems to succeed after it would be a lie.
+/// The writing connection. After any error but [`StoreError::DiskFull`] it rejects all further work: a failed write
+/// leaves the disk in an unknown state, so a later commit could not be trusted.
 #[derive(Debug)]
 pub(crate) struct Base {
     connection: Connection,
     standing: Standing,
-    /// What a keyward must know to go on with this database.
+    /// The schema version that a binary must support to open this database.
     version: i64,
-    /// WHY: held open, so that an error while the system wrote the log back in the background is reported to us.
+    /// Held open so that we receive errors from the kernel's background writeback.
     wal: File,
     wal_path: PathBuf,
     wal_bytes_max: u64,
     broken: bool,
-    /// When, and at how many pages, the write-ahead log could not be emptied.
+    /// The time and page count of the last failed attempt to truncate the write-ahead log.
     held_up: Option<(Instant, u64)>,
-    /// Freed with the next transaction, when no reader sees it any more.
+    /// A retired layer, freed at the next transaction, when no reader uses it any more.
     let_go: Option<Arc<Layer>>,
     scrub: Scrub,
 }
 
 impl Base {
-    /// Takes over the `connection` of a writer. `wal_path` is its write-ahead log, which is to stay below `wal_bytes_max`.
+    /// Takes over a writer's `connection`. `wal_path` is its write-ahead log, which should stay below `wal_bytes_max`.
     pub(crate) fn open(connection: Connection, wal_path: PathBuf, wal_bytes_max: u64) -> Result<Self, StoreError> {
         let membership = lookup::membership(&connection)?.map(Arc::new);
         let standing = Standing { meta: lookup::meta(&connection)?, newest: lookup::newest(&connection)?, membership };
@@ -46,15 +46,16 @@ impl Base {
         Ok(Self { connection, standing, version, wal, wal_path, wal_bytes_max, broken, held_up, let_go, scrub })
     }
 
-    /// How far the database is.
+    /// Returns the applied state that the database contains.
     pub(crate) fn standing(&self) -> &Standing {
         &self.standing
     }
 
-    /// Writes everything that `memtable` has now. One transaction, and one more for what a full disk held up before.
+    /// Writes the memtable's current content in one transaction, plus one for any layer left over from a full disk.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`]: the rest stays where it is, and the same can be tried again. Else what SQLite met.
+    /// [`StoreError::DiskFull`] leaves the rest in the memtable, and the call can be retried. Other SQLite errors are
+    /// fatal.
     pub(crate) fn settle(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
         let now = memtable.view().index();
         while self.standing.index() < now {
@@ -66,13 +67,13 @@ impl Base {
     fn settle_next(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
         self.whole()?;
         let Some(leaving) = memtable.leave()? else { return Ok(()) };
-        // Taken back only when all went well.
+        // Cleared only on success.
         self.broken = true;
         let written = self.run(BEGIN).and_then(|()| self.write(&leaving));
         match written.and_then(|version| self.run(COMMIT).map(|()| version)) {
             Ok(version) => self.version = version,
             Err(error) => {
-                // The first error is the one to tell; SQLite may have rolled back already.
+                // Report the first error; SQLite may have rolled back already.
                 drop(self.run(ROLLBACK));
                 self.broken = !(matches!(error, StoreError::DiskFull) && self.connection.is_autocommit());
                 return Err(error);
@@ -85,16 +86,16 @@ impl Base {
         Ok(())
     }
 
-    /// Frees what `memtable` keeps although the database has it.
+    /// Frees the memtable layers that are already in the database.
     pub(crate) fn forget(&mut self, memtable: &Memtable) -> Result<(), StoreError> {
         self.let_go = None;
         memtable.forget()
     }
 
-    /// Moves the write-ahead log into the database. Waits a moment, no longer, for readers that are in the way.
+    /// Checkpoints the write-ahead log, waiting only briefly for readers.
     ///
     /// # Errors
-    /// What SQLite met. A full disk is none: nothing, or not all, was moved.
+    /// SQLite fails. A full disk is not an error: the checkpoint is then incomplete.
     pub(crate) fn checkpoint(&mut self, kind: Kind) -> Result<Checkpoint, StoreError> {
         self.whole()?;
         self.broken = true;
@@ -103,10 +104,10 @@ impl Base {
         Ok(done)
     }
 
-    /// Looks for erased bytes in a piece of the file, and overwrites them. True when it was all looked at since it was opened.
+    /// Scrubs the next part of the file. Returns true once the whole file has been scanned since it was opened.
     ///
     /// # Errors
-    /// What SQLite met. A full disk is none: they are overwritten later.
+    /// SQLite fails. A full disk is not an error: the pages are scrubbed later.
     pub(crate) fn sweep(&mut self) -> Result<bool, StoreError> {
         self.whole()?;
         if !self.scrub.is_swept() {
@@ -118,21 +119,21 @@ impl Base {
         Ok(self.scrub.is_swept())
     }
 
-    /// Says how the write-ahead log stands. Cheap: nothing is locked, nothing is read from the disk.
+    /// Returns the status of the write-ahead log, without locks or disk reads.
     pub(crate) fn look(&self) -> Result<Checkpoint, StoreError> {
         checkpoint::look(&self.connection)
     }
 
-    /// Makes everything in the database durable and says how far that is.
+    /// Makes the database durable and returns its last applied position.
     ///
     /// # Errors
-    /// What the disk met: nobody knows what is on it then.
+    /// The disk fails; its content is then unknown.
     pub(crate) fn make_durable(&mut self) -> Result<Option<Position>, StoreError> {
         self.whole()?;
         self.broken = true;
         self.scrub()?;
-        // As much as possible goes into the database itself. What a reader or a full disk holds back stays in the
-        // write-ahead log, from which SQLite recovers: syncing that file makes the rest durable, whatever readers do.
+        // Checkpoint as much as possible. Pages held back by a reader or a full disk stay in the write-ahead log, from
+        // which SQLite recovers, so syncing that file makes the rest durable.
         checkpoint::run(&self.connection, Kind::Passive)?;
         self.wal.sync_data().map_err(|e| StoreError::flush(&self.wal_path, &e))?;
         self.broken = false;
@@ -143,7 +144,7 @@ impl Base {
         if self.broken { Err(StoreError::Broken) } else { Ok(()) }
     }
 
-    /// Overwrites what was erased and is still in the write-ahead log's pages, before they go into the database.
+    /// Overwrites erased data in the pages of the write-ahead log, before a checkpoint copies them.
     fn scrub(&mut self) -> Result<(), StoreError> {
         let frames = self.look()?.pages;
         self.scrub.look(&self.wal, frames).map_err(|e| StoreError::file("reading", &self.wal_path, &e))?;
@@ -163,19 +164,20 @@ impl Base {
 
     fn move_log(&mut self, kind: Kind) -> Result<Checkpoint, StoreError> {
         self.scrub()?;
-        let wait = |time| self.connection.busy_timeout(time).map_err(|e| StoreError::doing("setting a wait", &e));
-        // WHY: a look-up is over in no time; a scan of everything is not, and must not hold up the writes for so long.
+        let wait =
+            |time| self.connection.busy_timeout(time).map_err(|e| StoreError::doing("setting the busy timeout", &e));
+        // Lookups finish quickly, but a full scan does not and must not block writes.
         wait(READERS_WAIT)?;
         let done = checkpoint::run(&self.connection, kind)?;
         wait(connect::BUSY_WAIT)?;
         Ok(done)
     }
 
-    /// Empties the write-ahead log when nobody else keeps up with it.
+    /// Truncates the write-ahead log if the background checkpoints do not keep up.
     fn keep_wal_small(&mut self) -> Result<(), StoreError> {
         let pages = self.look()?.pages;
         if pages * PAGE_BYTES as u64 > self.wal_bytes_max {
-            // Each attempt waits for readers, and one that reads everything is there for long.
+            // Back off: each attempt waits for readers, and a full scan takes long.
             let vain = |(at, of): (Instant, u64)| at.elapsed() < AGAIN && pages < of.saturating_mul(2);
             if !self.held_up.is_some_and(vain) {
                 let emptied = self.move_log(Kind::Truncate)?.complete;
@@ -185,7 +187,7 @@ impl Base {
         Ok(())
     }
 
-    /// Gives what a keyward must know to go on with the database afterwards.
+    /// Writes one layer and returns the schema version that the database then requires.
     fn write(&self, Full { layer, standing }: &Full) -> Result<i64, StoreError> {
         let (last_version, mut version) = (self.standing.meta.last_version, self.version);
         layer.each(
@@ -257,14 +259,14 @@ impl Base {
     }
 }
 
-/// What is put touches one row; anything else means that the table and its look-up disagree.
+/// Checks that a put changed exactly one row. Otherwise the table and its lookup disagree.
 fn one_row(touched: usize, table: &'static str, key: &[u8]) -> Result<(), StoreError> {
     if touched == 1 { Ok(()) } else { Err(StoreError::corrupt(table, key, format!("a change touched {touched} rows"))) }
 }
 
 /// How long a checkpoint waits for readers.
 const READERS_WAIT: Duration = Duration::from_millis(20);
-/// After an attempt in vain to empty the write-ahead log, unless that has doubled.
+/// Delay after a failed attempt to truncate the write-ahead log, unless the log has doubled in size.
 const AGAIN: Duration = Duration::from_secs(1);
 
 const BEGIN: &str = "-- storage::base::begin\nBEGIN IMMEDIATE";

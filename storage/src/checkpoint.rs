@@ -1,38 +1,39 @@
-//! Moving the write-ahead log into the database.
+//! Checkpoints, which copy the write-ahead log into the database.
 
 use rusqlite::{Connection, ErrorCode};
 
 use crate::StoreError;
 
-/// How far a checkpoint goes.
+/// The mode of a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// As far as readers allow, in nobody's way.
+    /// Copies as much as readers allow, without blocking.
     Passive,
-    /// All of it, and the next transaction writes the log from its start. Not done while a reader uses it.
+    /// Copies everything, so that the next transaction starts the log over. Incomplete while a reader uses the log.
     Restart,
-    /// All of it, and the log's file is cut to nothing: erased bytes are gone from it. Not done while a reader uses it.
+    /// Copies everything and truncates the log, which removes erased data from it. Incomplete while a reader uses the
+    /// log.
     Truncate,
 }
 
-/// What a checkpoint did.
+/// The result of a checkpoint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Checkpoint {
-    /// Whether it went as far as its [`Kind`] says. If not, a reader or another checkpoint was in the way, or the disk is
-    /// full; try later.
+    /// Whether the checkpoint finished. If not, a reader or another checkpoint blocked it, or the disk is full; retry
+    /// later.
     pub complete: bool,
     /// Pages in the log.
     pub pages: u64,
-    /// Those of them that are in the database now.
+    /// Pages of the log that are now in the database.
     pub moved: u64,
 }
 
 impl Checkpoint {
-    /// Nothing could be done now.
+    /// The result of a checkpoint that could not run.
     pub(crate) const NONE: Self = Self { complete: false, pages: 0, moved: 0 };
 }
 
-/// Says how the log stands.
+/// Returns the status of the log without copying anything.
 pub(crate) fn look(connection: &Connection) -> Result<Checkpoint, StoreError> {
     ask(connection, LOOK)
 }
@@ -58,8 +59,8 @@ fn ask(connection: &Connection, text: &str) -> Result<Checkpoint, StoreError> {
             moved: u64::try_from(moved).unwrap_or(0),
         }),
         Err(e) if e.sqlite_error_code() == Some(ErrorCode::DatabaseBusy) => Ok(Checkpoint::NONE),
-        Err(e) => match StoreError::doing("moving the write-ahead log into the database", &e) {
-            // What was moved does not count, and the log still holds all of it.
+        Err(e) => match StoreError::doing("checkpointing the write-ahead log", &e) {
+            // The partial copy is ignored, and the log still holds every page.
             StoreError::DiskFull => Ok(Checkpoint::NONE),
             other => Err(other),
         },

@@ -1,4 +1,4 @@
-//! How a connection is opened: who it is for, and what SQLite must and must not do on it.
+//! Opens and configures SQLite connections.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -11,36 +11,36 @@ use rusqlite::{Connection, OpenFlags};
 use crate::StoreError;
 use crate::store::Options;
 
-/// Who a connection is for.
+/// The purpose of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Applies.
+    /// Read and write access.
     Writer,
-    /// Looks things up; cannot write.
+    /// Read-only access.
     Reader,
 }
 
-/// Marks a file as ours (`KWST`), in the place SQLite keeps for that.
+/// SQLite's application id for Keyward's files (`KWST`).
 pub(crate) const APPLICATION_ID: i32 = 0x4b57_5354;
 
-/// Opens a connection on `file`, which must be there.
+/// Opens a connection to `file`, which must exist.
 pub(crate) fn open(file: &Path, role: Role, options: &Options) -> Result<Connection, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::doing("opening", &e);
     let access =
         if role == Role::Reader { OpenFlags::SQLITE_OPEN_READ_ONLY } else { OpenFlags::SQLITE_OPEN_READ_WRITE };
-    // WHY: no mutex in SQLite. A connection is used by one thread at a time, which its Rust type sees to.
+    // SQLite needs no mutex: the Rust type ensures that one thread at a time uses a connection.
     let flags = access | OpenFlags::SQLITE_OPEN_NO_MUTEX | OpenFlags::SQLITE_OPEN_EXRESCODE;
     let connection = Connection::open_with_flags(file, flags).map_err(failed)?;
     for (config, on) in [
-        // WHY: not for the writer, which overwrites erased bytes in pages as they are.
+        // Off for the writer, which scrubs erased data by writing raw pages.
         (DbConfig::SQLITE_DBCONFIG_DEFENSIVE, role == Role::Reader),
         (DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false),
         (DbConfig::SQLITE_DBCONFIG_DQS_DDL, false),
         (DbConfig::SQLITE_DBCONFIG_DQS_DML, false),
         (DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false),
         (DbConfig::SQLITE_DBCONFIG_ENABLE_VIEW, false),
-        // WHY: plans must not depend on bound values. Without this, SQLite parses and plans a statement anew each time
-        // another value is bound, which costs three times the look-up itself.
+        // Plans must not depend on bound values. Otherwise SQLite parses and plans a statement again for each new
+        // value, which costs three times as much as the lookup.
         (DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true),
     ] {
         connection.set_db_config(config, on).map_err(failed)?;
@@ -52,7 +52,7 @@ pub(crate) fn open(file: &Path, role: Role, options: &Options) -> Result<Connect
         Role::Reader => (options.reader_cache_kib, options.reader_mmap_bytes),
     };
     if role != Role::Reader {
-        // Before the log exists; a database that has one keeps its page size.
+        // Only takes effect before the write-ahead log exists.
         set(&connection, "page_size", 4096)?;
     }
     set(&connection, "cache_size", -i64::from(cache_kib))?;
@@ -67,7 +67,7 @@ pub(crate) fn open(file: &Path, role: Role, options: &Options) -> Result<Connect
     Ok(connection)
 }
 
-/// Says whether `file` is empty or bears our mark, without letting SQLite near it: a foreign database stays untouched.
+/// Checks that `file` is empty or has our application id. Does not use SQLite, so a foreign database is not modified.
 pub(crate) fn check_header(file: &Path) -> Result<(), StoreError> {
     let mut header = [0u8; 100];
     let mut opened = File::open(file).map_err(|e| StoreError::file("reading", file, &e))?;
@@ -87,20 +87,20 @@ pub(crate) fn check_header(file: &Path) -> Result<(), StoreError> {
     }
     let mark: [u8; 4] = [header[68], header[69], header[70], header[71]];
     if i32::from_be_bytes(mark) != APPLICATION_ID {
-        return Err(foreign(file, "another program's mark"));
+        return Err(foreign(file, "it has another program's application id"));
     }
     Ok(())
 }
 
-/// Puts our mark on a new database and turns on its write-ahead log.
+/// Sets the application id of a new database and enables its write-ahead log.
 pub(crate) fn mark(connection: &Connection, file: &Path) -> Result<(), StoreError> {
-    // WHY: the mark first, in a transaction of its own that is durable in the file, so that `check_header` finds it there.
-    let failed = |e: rusqlite::Error| StoreError::doing("marking a new database", &e);
+    // Set the id first, in its own transaction, so that it is durable in the main file where `check_header` reads it.
+    let failed = |e: rusqlite::Error| StoreError::doing("initialising a new database", &e);
     let found: i32 = connection.pragma_query_value(None, "application_id", |r| r.get(0)).map_err(failed)?;
     if found == 0 {
         set(connection, "application_id", i64::from(APPLICATION_ID))?;
     } else if found != APPLICATION_ID {
-        return Err(foreign(file, "another program's mark"));
+        return Err(foreign(file, "it has another program's application id"));
     }
     let mode: String = connection.pragma_update_and_check(None, "journal_mode", "WAL", |r| r.get(0)).map_err(failed)?;
     if mode != "wal" {
@@ -110,7 +110,7 @@ pub(crate) fn mark(connection: &Connection, file: &Path) -> Result<(), StoreErro
 }
 
 fn set(connection: &Connection, pragma: &str, value: i64) -> Result<(), StoreError> {
-    // Some pragmas answer with the new value, some with nothing.
+    // Some pragmas return the new value, others nothing.
     connection.pragma_update(None, pragma, value).map_err(|e| StoreError::doing(&format!("setting `{pragma}`"), &e))
 }
 
@@ -118,10 +118,10 @@ fn foreign(file: &Path, what: &str) -> StoreError {
     StoreError::Foreign { path: file.to_owned(), what: what.to_owned() }
 }
 
-/// How long a connection waits for another one's lock: only recovery and a truncating checkpoint ever hold one.
+/// Timeout for another connection's lock. Only recovery and a truncating checkpoint hold one.
 pub(crate) const BUSY_WAIT: Duration = Duration::from_secs(5);
 
-/// More than there are statements, so none is ever parsed twice.
+/// Size of the statement cache: more than there are statements, so none is parsed twice.
 const STATEMENTS_MAX: usize = 256;
 
 const MEMORY: i64 = 2;

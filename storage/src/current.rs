@@ -1,6 +1,8 @@
-//! Which file is the database. At first `state.db`; each snapshot that is installed gets a name of its own, and a small file
-//! beside it says which one counts. So the readers of the old state keep it until they let go, and a name is never that of
-//! another file before: what SQLite leaves beside the one can never be taken for the other's.
+//! Tracks which file is the current database.
+//!
+//! The first is `state.db`. Each installed snapshot gets a new name, recorded in a small pointer file. Readers can
+//! therefore keep using the old state, and since names are never reused, SQLite's auxiliary files cannot be attributed
+//! to the wrong database.
 
 use std::fs::{read_dir, read_to_string, remove_file, rename};
 use std::io::{ErrorKind, Write};
@@ -9,24 +11,23 @@ use std::path::{Path, PathBuf};
 use crate::store::{Store, beside, private, sync_directory};
 use crate::{Position, StoreError};
 
-/// The name of the file that says so.
+/// The name of the pointer file.
 const POINTER: &str = "state.current";
 
-/// How the names of files end that SQLite keeps beside a database. A snapshot begins without a write-ahead log, and so with a
-/// journal.
+/// Suffixes of SQLite's auxiliary files. A snapshot starts without a write-ahead log, and so has a journal.
 const BESIDE: [&str; 3] = ["-wal", "-shm", "-journal"];
 
-/// Which file counts, and how it came.
+/// The content of the pointer file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Current {
-    /// How many snapshots were installed before; 0 is the file that the node began with.
+    /// The number of snapshots installed so far; 0 for the node's original file.
     number: u64,
-    /// The last entry that the snapshot held when it was installed.
+    /// The snapshot's last log index at installation.
     installed: Option<u64>,
 }
 
 impl Current {
-    /// What counts in `directory`.
+    /// Reads the pointer file in `directory`.
     pub(crate) fn read(directory: &Path) -> Result<Self, StoreError> {
         let path = directory.join(POINTER);
         let text = match read_to_string(&path) {
@@ -38,26 +39,26 @@ impl Current {
         let mut number = || words.next()?.parse::<u64>().ok();
         match (number(), number(), words.next()) {
             (Some(number), Some(installed), None) => Ok(Self { number, installed: Some(installed) }),
-            _ => Err(StoreError::Foreign { path, what: "it does not say which state counts".to_owned() }),
+            _ => Err(StoreError::Foreign { path, what: "it does not name the current database".to_owned() }),
         }
     }
 
-    /// The one after this, which holds everything up to `applied`.
+    /// Returns the pointer for the next snapshot, which contains everything up to `applied`.
     pub(crate) fn next(&self, applied: Option<Position>) -> Self {
         Self { number: self.number + 1, installed: Some(applied.map_or(0, |at| at.index)) }
     }
 
-    /// The last entry that the snapshot held when it was installed, if it was one.
+    /// Returns the snapshot's last log index at installation, if the database came from a snapshot.
     pub(crate) fn installed(&self) -> Option<u64> {
         self.installed
     }
 
-    /// Its file in `directory`.
+    /// Returns the path of the database in `directory`.
     pub(crate) fn file(&self, directory: &Path) -> PathBuf {
         directory.join(name(self.number))
     }
 
-    /// Makes it the one that counts, durably.
+    /// Durably makes this the current database.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StoreError> {
         let path = directory.join(POINTER);
         let arriving = beside(&path, ".new");
@@ -69,7 +70,7 @@ impl Current {
         sync_directory(directory)
     }
 
-    /// Takes away what another state left in `directory`.
+    /// Removes the files of other databases from `directory`.
     pub(crate) fn clean(&self, directory: &Path) -> Result<(), StoreError> {
         let failed = |e: std::io::Error| StoreError::file("listing", directory, &e);
         let own = name(self.number);
@@ -85,9 +86,9 @@ impl Current {
     }
 }
 
-/// Takes `file` away, with what SQLite keeps beside it.
+/// Removes the database `file` and its auxiliary files.
 pub(crate) fn discard_state(file: &Path) -> Result<(), StoreError> {
-    // The file last: without it, what is beside it would be taken for another one's.
+    // Remove the database last: orphaned auxiliary files could be attributed to another database.
     BESIDE.iter().chain([&""]).try_for_each(|ending| discard(&beside(file, ending)))
 }
 

@@ -1,9 +1,9 @@
-//! What one row adds to the sum over all rows.
+//! The digest that a row contributes to the state sum.
 
 use keyward_model::{Row, Table};
 use sha2::{Digest, Sha256};
 
-/// The SHA-256 digest of a row in its place: what [`keyward_model::StateSum`] adds up.
+/// Returns the SHA-256 digest of a row with its table and key, the summand of [`keyward_model::StateSum`].
 ///
 /// The encoding is unambiguous: a fixed header (domain, table, revision, due, head, and the lengths of what follows),
 /// then key, group and body. It is part of the replicated protocol: all nodes and the signed sum depend on it.
@@ -11,7 +11,7 @@ pub fn row_digest(table: Table, row: &Row) -> [u8; 32] {
     Parts { rev: row.rev, group: &row.group, due: row.due, head: row.head, body: &row.body }.digest(table, &row.key)
 }
 
-/// A row as it lies in a database page, not yet copied.
+/// The columns of a row, borrowed from a database page.
 pub(crate) struct Parts<'a> {
     pub(crate) rev: u64,
     pub(crate) group: &'a [u8],
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_stays_as_it_is() {
+    fn encoding_is_stable() {
         assert_eq!(
             hex::encode(row_digest(Table::Secrets, &row())),
             "18f0639f624cd5152dfd3c74e651990cd39a1565e60757520978a79bdecd664e"
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_counts_and_none_runs_into_the_next() {
+    fn digest_covers_every_field_unambiguously() {
         let base = row_digest(Table::Secrets, &row());
         let mut seen = vec![base, row_digest(Table::Tokens, &row())];
         for change in [

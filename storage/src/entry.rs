@@ -1,34 +1,34 @@
-//! What the log hands to the state machine.
+//! Log entries, as passed to the state machine.
 
 use keyward_model::Command;
 
-/// A place in the replicated log: which leader of which term wrote the entry, and its number.
+/// A position in the replicated log: the term and leader that wrote the entry, and its index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Position {
     /// The leader's term.
     pub term: u64,
     /// The leader's node id.
     pub leader: u64,
-    /// The number of the entry: 0 or 1 for the first, then one more each.
+    /// The log index: 0 or 1 for the first entry, then consecutive.
     pub index: u64,
 }
 
 /// One log entry to apply.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Where it stands in the log.
+    /// The entry's position in the log.
     pub position: Position,
-    /// What it says.
+    /// The entry's payload.
     pub content: Content<'a>,
 }
 
-/// What a log entry says.
+/// The payload of a log entry.
 #[derive(Clone, Copy, Debug)]
 pub enum Content<'a> {
-    /// Nothing: a new leader's first entry.
+    /// The empty first entry of a new leader.
     Blank,
-    /// Commands, applied in order, each one all or nothing.
+    /// Commands, applied in order, each atomically.
     Commands(&'a [Command]),
-    /// Who belongs to the cluster from here on, in the encoding of whoever wrote it.
+    /// A new cluster membership, in an encoding that is opaque to this crate.
     Membership(&'a [u8]),
 }

@@ -1,4 +1,4 @@
-//! What can go wrong with the state database. Nothing here is an answer to a caller: all of it is for the operator.
+//! Errors of the state database. They are meant for the operator, not for API clients.
 
 use std::path::{Path, PathBuf};
 
@@ -6,34 +6,34 @@ use rusqlite::{ErrorCode, ffi};
 
 use crate::Position;
 
-/// Why the state database cannot do what was asked.
+/// An error of the state database.
 ///
-/// Out of [`crate::Writer::apply`], every one of them but [`StoreError::DiskFull`] means: stop the node. The writer refuses
-/// all further work.
+/// If [`crate::Writer::apply`] returns any but [`StoreError::DiskFull`], the node must stop: the writer rejects all
+/// further work.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk or the quota has no space left. Nothing was changed: the same can be asked again when there is space.
+    /// The disk or the quota has no space left. Nothing was changed, and the operation can be retried.
     #[error("no space left for the state database; free some space")]
     DiskFull,
     /// Reading or writing failed in the operating system.
     #[error("input or output error on the state database while {doing}: {cause}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: String,
-        /// What the operating system or SQLite said.
+        /// The message of the operating system or SQLite.
         cause: String,
     },
-    /// The database holds what this build never wrote.
+    /// The database holds data that this build cannot have written.
     #[error(
-        "impossible data in table `{table}`, key `{key}` of the state database: {what}; \
-         restore the node from a backup, or let it join the cluster anew"
+        "corrupt data in table `{table}`, key `{key}` of the state database: {what}; \
+         restore the node from a backup, or let it rejoin the cluster"
     )]
     Corrupt {
         /// The table.
         table: &'static str,
         /// The key of the row, or the start of the range that was read, in hex; at most 16 bytes of it.
         key: String,
-        /// What is wrong.
+        /// The problem.
         what: String,
     },
     /// The file is not a state database of keyward.
@@ -41,10 +41,10 @@ pub enum StoreError {
     Foreign {
         /// The file.
         path: PathBuf,
-        /// How that shows.
+        /// The evidence.
         what: String,
     },
-    /// A newer keyward made the database.
+    /// A newer version of Keyward wrote the database.
     #[error(
         "`{}` has schema version {found}, this keyward knows versions up to {known}; start the newer keyward that wrote it",
         .path.display()
@@ -54,12 +54,12 @@ pub enum StoreError {
         path: PathBuf,
         /// Its schema version.
         found: i64,
-        /// The newest one that this build knows.
+        /// The newest version that this build supports.
         known: i64,
     },
-    /// A migration that made the database is not the one that this build holds under the same number.
+    /// An applied migration differs from this build's migration with the same number.
     #[error(
-        "`{}` was made by another migration {number} than this keyward has; start the keyward that wrote it",
+        "`{}` was created with a different migration {number} than this keyward has; start the keyward that wrote it",
         .path.display()
     )]
     OtherMigration {
@@ -74,34 +74,34 @@ pub enum StoreError {
         /// The file.
         path: PathBuf,
     },
-    /// There is one writer, and it is taken.
+    /// The only writer is already in use.
     #[error("the state database already has its writer")]
     WriterTaken,
-    /// An earlier failure left the writer in doubt.
+    /// An earlier failure left the writer in an unknown state.
     #[error(
         "the state database failed earlier and takes no more writes; see the first error, then start the node again"
     )]
     Broken,
-    /// An entry does not follow the last applied one: a bug in whoever keeps the log.
+    /// An entry does not follow the last applied one: a bug in the log.
     #[error("log entry {found:?} does not follow the last applied one, {applied:?}; this is a bug, please report it")]
     OutOfOrder {
         /// The last applied entry.
         applied: Option<Position>,
-        /// The entry that came.
+        /// The rejected entry.
         found: Position,
     },
-    /// SQLite refused for a reason that should not exist.
+    /// SQLite returned an error that should be impossible.
     #[error("the state database refused {doing}: {cause}; this is a bug, please report it")]
     Unexpected {
-        /// What was being done.
+        /// The operation that failed.
         doing: String,
-        /// What SQLite said.
+        /// SQLite's message.
         cause: String,
     },
 }
 
 impl StoreError {
-    /// Sorts what SQLite says about a row, or about a range that starts at `key`.
+    /// Classifies an SQLite error for a row, or for a range that starts at `key`.
     pub(crate) fn at(table: &'static str, key: &[u8], error: &rusqlite::Error) -> Self {
         match Self::fatal(error, || format!("working on table `{table}`")) {
             Ok(fatal) => fatal,
@@ -109,7 +109,7 @@ impl StoreError {
         }
     }
 
-    /// Sorts what SQLite says about something that concerns no single row.
+    /// Classifies an SQLite error that concerns no single row.
     pub(crate) fn doing(doing: &str, error: &rusqlite::Error) -> Self {
         match Self::fatal(error, || doing.to_owned()) {
             Ok(fatal) => fatal,
@@ -117,7 +117,7 @@ impl StoreError {
         }
     }
 
-    /// A failure of the operating system on a file of ours.
+    /// Classifies an I/O error on a file.
     pub(crate) fn file(doing: &str, path: &Path, error: &std::io::Error) -> Self {
         if matches!(error.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded) {
             return Self::DiskFull;
@@ -125,23 +125,23 @@ impl StoreError {
         Self::Io { doing: format!("{doing} `{}`", path.display()), cause: error.to_string() }
     }
 
-    /// A flush of a file of ours that failed, for whatever reason: what was written before may be lost, and a second flush
-    /// that succeeds says nothing.
+    /// Wraps a failed sync, which is fatal whatever the cause: earlier writes may be lost, even if a second sync
+    /// succeeds.
     pub(crate) fn flush(path: &Path, error: &std::io::Error) -> Self {
         Self::Io { doing: format!("flushing `{}`", path.display()), cause: error.to_string() }
     }
 
-    /// Impossible data under `key`.
+    /// Reports corrupt data under `key`.
     pub(crate) fn corrupt(table: &'static str, key: &[u8], what: impl Into<String>) -> Self {
         let shown = key.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         Self::Corrupt { table, key: shown, what: what.into() }
     }
 
-    /// The failure of the machine or of us that `error` is, or else what is wrong with the data.
+    /// Classifies a system failure or a bug as `Ok`. Returns the message as `Err` if the data is corrupt.
     fn fatal(error: &rusqlite::Error, doing: impl FnOnce() -> String) -> Result<Self, String> {
         match error.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => Ok(Self::DiskFull),
-            // The write-ahead log's index could not grow: nothing was written with it.
+            // The index of the write-ahead log could not grow, so nothing was written.
             Some(_) if error.sqlite_error().is_some_and(|e| e.extended_code == ffi::SQLITE_IOERR_SHMSIZE) => {
                 Ok(Self::DiskFull)
             }

@@ -1,8 +1,8 @@
-//! Whether the indexes hold exactly the rows of their tables: a token that is missing from one would escape revocation.
+//! Checks that the indexes match their tables: a token that is missing from one would escape revocation.
 //!
-//! SQLite's own check looks each row up in each index, which takes several times as long as to read all rows. So table and
-//! index are first read from end to end. If both are in order and have the same entries, every look-up finds its rows. In any
-//! other case SQLite judges.
+//! SQLite's own check looks up each row in each index, which takes several times as long as reading all rows. So each
+//! table and index is first scanned. If both are ordered and have the same entries, every lookup finds its rows.
+//! Otherwise SQLite's check decides.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -13,7 +13,7 @@ use rusqlite::types::ValueRef;
 use crate::StoreError;
 use crate::digest::Parts;
 
-/// The tables with an index of their own, and the column of each index.
+/// The tables with secondary indexes, and the column of each index.
 const INDEXES: [(Table, &[Column]); 8] = [
     (Table::Tokens, &[Column::Group, Column::Due]),
     (Table::Wrapped, &[Column::Due]),
@@ -25,7 +25,7 @@ const INDEXES: [(Table, &[Column]); 8] = [
     (Table::Works, &[Column::Due]),
 ];
 
-/// All that a database may define.
+/// The only definitions that a database may contain.
 const SCHEMA: &str = include_str!("../schema.sql");
 const DEFINITIONS: &str = "-- storage::indexes::definitions\nSELECT sql FROM sqlite_schema WHERE sql IS NOT NULL";
 
@@ -35,13 +35,13 @@ enum Column {
     Due,
 }
 
-/// An entry of an index: group, moment and key, of which it has the key and one more. Ordered as SQLite orders them.
+/// An index entry: group, due time and key, where either the group or the due time is unused. Ordered as in SQLite.
 type Entry<'a> = (&'a [u8], i64, &'a [u8]);
 
-/// What the indexes must hold, by the rows of the tables.
+/// The expected content of the indexes, computed from the tables.
 #[derive(Default)]
 pub(crate) struct Expected {
-    /// Drawn for each check, so that nobody can prepare other entries with the same sum.
+    /// Random for each check, so that an attacker cannot craft other entries with the same sum.
     hasher: RandomState,
     tables: [Rows; INDEXES.len()],
 }
@@ -50,12 +50,12 @@ pub(crate) struct Expected {
 struct Rows {
     last: Option<Vec<u8>>,
     is_disordered: bool,
-    /// The hashes of the entries added up, by [`Column`].
+    /// The sum of the entries' hashes, by [`Column`].
     sums: [u128; 2],
 }
 
 impl Expected {
-    /// Takes the next row of a table, as it lies in the database.
+    /// Adds the next row of a table, in storage order.
     pub(crate) fn add(&mut self, table: Table, key: &[u8], parts: &Parts<'_>) {
         let Some(at) = INDEXES.iter().position(|(indexed, _)| *indexed == table) else { return };
         let rows = &mut self.tables[at];
@@ -66,7 +66,7 @@ impl Expected {
         rows.sums[Column::Due as usize] += parts.due.map_or(0, |due| hash((&[], due, key)));
     }
 
-    /// Holds the indexes against the rows, in the transaction in which those were read.
+    /// Compares the indexes with the rows. Must run in the transaction that read the rows.
     pub(crate) fn check(&self, connection: &Connection) -> Result<(), StoreError> {
         for table in self.doubted(connection) {
             let text = format!("-- storage::indexes::check\nPRAGMA integrity_check({})", table.name());
@@ -79,7 +79,7 @@ impl Expected {
         Ok(())
     }
 
-    /// The tables that reading does not show to be sound.
+    /// Returns the tables that the scan cannot confirm as intact.
     fn doubted(&self, connection: &Connection) -> Vec<Table> {
         let is_ours = has_only_our_definitions(connection).unwrap_or(false);
         let is_sound = |table, columns: &[Column], rows: &Rows| {
@@ -93,7 +93,7 @@ impl Expected {
             .collect()
     }
 
-    /// The hashes of an index's entries added up; `None` if it cannot be read or is not in order.
+    /// Sums the hashes of an index's entries. Returns `None` if the index is unreadable or out of order.
     fn sum(&self, connection: &Connection, table: Table, column: Column) -> Option<u128> {
         let table = table.name();
         let text = match column {
@@ -122,7 +122,7 @@ impl Expected {
     }
 }
 
-/// A look-up might use an index that is defined otherwise, or one more.
+/// Whether the schema has no additional or altered definition, such as an index that a lookup might use.
 fn has_only_our_definitions(connection: &Connection) -> rusqlite::Result<bool> {
     let mut statement = connection.prepare(DEFINITIONS)?;
     let definitions: Vec<String> = statement.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
@@ -137,7 +137,7 @@ mod tests {
     const TOKENS: &str = "INSERT INTO tokens VALUES (x'01', 1, x'bb', 7, NULL, x''), (x'02', 1, x'aa', -5, NULL, x''),
         (x'03', 1, x'', NULL, NULL, x'')";
 
-    /// What is doubted in a new database with three tokens after these statements, and whether it is refused.
+    /// Runs `steps` on a new database with three tokens. Returns the suspect tables and whether the check fails.
     fn verdict(steps: &[&str]) -> (Vec<Table>, bool) {
         let folder = tempfile::tempdir().unwrap();
         drop(Store::open(folder.path(), &Options::default()).unwrap());
@@ -151,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_database_is_only_read() {
+    fn intact_database_passes_by_scan_alone() {
         assert_eq!(verdict(&[]), (vec![], false));
         let known: usize = INDEXES.iter().map(|(_, columns)| columns.len()).sum();
         assert_eq!(SCHEMA.matches("CREATE INDEX").count(), known);
     }
 
     #[test]
-    fn an_index_with_other_entries_or_another_order_is_refused() {
+    fn rejects_index_with_wrong_entries_or_order() {
         const GROUP: &str = "CREATE INDEX tokens_grp ON tokens(grp)";
         const DUE: &str = "CREATE INDEX tokens_due ON tokens(due) WHERE due IS NOT NULL";
         for (name, ours, built) in [
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_is_not_ours_is_left_to_sqlite() {
+    fn unknown_index_is_checked_by_sqlite() {
         let sound = "CREATE INDEX more ON tokens(grp)";
         assert!(!verdict(&[sound]).1);
         let disguise = format!("UPDATE sqlite_schema SET sql = '{sound}' WHERE name = 'more'");

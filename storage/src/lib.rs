@@ -1,13 +1,16 @@
-//! The state: sealed rows and version blobs, changed by `apply` alone, in memory first and then in SQLite.
+//! The replicated state: sealed rows and version blobs, changed only by `apply`, first in memory and then in SQLite.
 //!
-//! This crate sees ciphertext only and holds no key: it keeps rows where they are put, keeps the sum over all of them with
-//! every change, and says so when the file under it is not what it wrote.
+//! This crate sees only ciphertext and holds no key. It stores rows, maintains the sum over all of them with every
+//! change, and detects when the file differs from what it wrote.
 //!
-//! One [`Writer`] applies log entries; a [`Reader`] per thread looks things up; a thread in the background calls
-//! [`Store::settle`] and [`Store::checkpoint`]. Reading order: [`entry`] (what is applied), [`digest`] (what a row adds to
-//! the sum), [`store`] (the state), `current` (its file), `connect` and `migrate` (how that is opened), `memtable` (what is not
-//! in there yet), `scrub` (what must not stay there), `base` (how it gets there), [`writer`], `plan` (whether a command fits), `lookup` (what the database says), `indexes` (whether they are sound), `recent` (what a reader was asked
-//! for again), [`reader`], [`checkpoint`], [`snapshot`], [`load`].
+//! A [`Store`] has one [`Writer`], which applies log entries, and a [`Reader`] per thread. A background thread calls
+//! [`Store::flush`] and [`Store::checkpoint`].
+//!
+//! - Writes: [`writer`] validates each command (`plan`) and adds it to the `memtable`. `base` flushes that to SQLite,
+//!   and `scrub` overwrites erased data.
+//! - Reads: [`reader`] merges the memtable with the database (`lookup`, cached in `recent`).
+//! - Files: `current`, `connect` and `migrate` open the database. [`snapshot`] and [`load`] create new ones.
+//! - Integrity: [`digest`] and `indexes`.
 
 pub mod error;
 

@@ -11,10 +11,10 @@ use crate::connect::{self, APPLICATION_ID, Role};
 use crate::snapshot::new_file;
 use crate::{Meta, Options, Position, Store, StoreError, migrate};
 
-/// Bytes between two flushes. More at once would delay the flushes of a Raft log on the same disk.
+/// Bytes between two syncs. Larger amounts would delay the syncs of a Raft log on the same disk.
 const FLUSH_BYTES: usize = 8 << 20;
 
-/// A database that is being filled. It has no journal: without [`Loader::finish`] its folder must be discarded.
+/// A database that is being filled. It has no journal: without [`Loader::finish`] its directory must be discarded.
 #[derive(Debug)]
 pub struct Loader {
     connection: Connection,
@@ -29,7 +29,7 @@ impl Loader {
     /// Creates the database in `directory`, where [`Store::open`] finds it afterwards.
     ///
     /// # Errors
-    /// The folder is missing or already has a database.
+    /// The directory is missing or already has a database.
     pub fn create(directory: &Path, options: &Options) -> Result<Self, StoreError> {
         let path = directory.join(Store::FILE);
         let file = new_file(&path)?;

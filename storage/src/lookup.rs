@@ -1,4 +1,4 @@
-//! What the database says by itself: one function for each question, over any connection.
+//! Queries of the SQLite database alone, without the memtable. They work on any connection.
 
 use keyward_model::{Row, StateSum, Table, Timestamp, VersionBlob};
 use rusqlite::{Connection, OptionalExtension, params};
@@ -8,7 +8,7 @@ use crate::reader::Meta;
 use crate::sql::{PerTable, per_table};
 use crate::{Position, StoreError};
 
-/// Runs [`BEGIN`] or [`COMMIT`]: look-ups between the two see one state, that of the first, and take no lock each.
+/// Runs [`BEGIN`] or [`COMMIT`]. Lookups in between share one lock and see the state at the time of the first.
 pub(crate) fn transaction(connection: &Connection, statement: &str) -> Result<(), StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at("transaction", &[], &e);
     connection.prepare_cached(statement).and_then(|mut begin| begin.execute([])).map(drop).map_err(failed)
@@ -23,7 +23,7 @@ pub(crate) fn row(connection: &Connection, table: Table, key: &[u8]) -> Result<O
     Ok(Some(owned(key.to_vec(), &parts(row, 0).map_err(failed)?)))
 }
 
-/// The secret's row under `key`, and the blob that its `head` names, if it is there.
+/// Returns the secret's row under `key`, and the blob that its `head` refers to, if that exists.
 pub(crate) fn secret(connection: &Connection, key: &[u8]) -> Result<Option<(Row, Option<VersionBlob>)>, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at("secrets", key, &e);
     let mut statement = connection.prepare_cached(SECRET).map_err(failed)?;
@@ -38,7 +38,7 @@ pub(crate) fn secret(connection: &Connection, key: &[u8]) -> Result<Option<(Row,
     Ok(Some((owned(key.to_vec(), &parts(row, 0).map_err(failed)?), blob)))
 }
 
-/// The blob with this number.
+/// Returns the blob with this id.
 pub(crate) fn version(connection: &Connection, id: u64) -> Result<Option<VersionBlob>, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at("versions", &id.to_be_bytes(), &e);
     let mut statement = connection.prepare_cached(VERSION).map_err(failed)?;
@@ -48,7 +48,7 @@ pub(crate) fn version(connection: &Connection, id: u64) -> Result<Option<Version
         .map_err(failed)
 }
 
-/// How long the payload of the blob with this number is. Does not read it.
+/// Returns the length of a blob's payload without reading the payload.
 pub(crate) fn payload_bytes(connection: &Connection, id: u64) -> Result<Option<usize>, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at("versions", &id.to_be_bytes(), &e);
     let mut statement = connection.prepare_cached(PAYLOAD_BYTES).map_err(failed)?;
@@ -56,7 +56,7 @@ pub(crate) fn payload_bytes(connection: &Connection, id: u64) -> Result<Option<u
     Ok(found.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX)))
 }
 
-/// At most `limit` rows from the key `from` on whose keys begin with `prefix`, by key.
+/// Returns up to `limit` rows whose keys begin with `prefix`, in key order, starting at `from`.
 pub(crate) fn page(
     connection: &Connection,
     table: Table,
@@ -78,7 +78,7 @@ pub(crate) fn page(
     Ok(found)
 }
 
-/// The first key from `from` on.
+/// Returns the first key at or after `from`.
 pub(crate) fn first_key(connection: &Connection, table: Table, from: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at(table.name(), from, &e);
     let mut statement = connection.prepare_cached(FIRST_KEY.of(table)).map_err(failed)?;
@@ -87,14 +87,14 @@ pub(crate) fn first_key(connection: &Connection, table: Table, from: &[u8]) -> R
     Ok(Some(key(row).map_err(failed)?.to_vec()))
 }
 
-/// How many rows the table has. Reads all of it.
+/// Counts the rows of a table with a full scan.
 pub(crate) fn count(connection: &Connection, table: Table) -> Result<u64, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at(table.name(), &[], &e);
     let mut statement = connection.prepare_cached(COUNT.of(table)).map_err(failed)?;
     statement.query_row([], |row| row.get::<_, i64>(0)).map(i64::cast_unsigned).map_err(failed)
 }
 
-/// At most `limit` rows of a group from the key `from` on, by key.
+/// Returns up to `limit` rows of a group, in key order, starting at `from`.
 pub(crate) fn group(
     connection: &Connection,
     table: Table,
@@ -105,7 +105,7 @@ pub(crate) fn group(
     rows(connection, table, GROUP.of(table), params![group, from, bound(limit)], from)
 }
 
-/// At most `limit` rows that fall due at `until` or before, the most overdue first.
+/// Returns up to `limit` rows that are due by `until`, earliest first.
 pub(crate) fn due(connection: &Connection, table: Table, until: i64, limit: usize) -> Result<Vec<Row>, StoreError> {
     rows(connection, table, DUE.of(table), params![until, bound(limit)], &[])
 }
@@ -128,7 +128,7 @@ fn rows(
     Ok(found)
 }
 
-/// The numbers and wrapped keys of at most `limit` blobs after `id`, in order.
+/// Returns the ids and wrapped keys of up to `limit` blobs after `id`, in order.
 pub(crate) fn versions_after(
     connection: &Connection,
     id: u64,
@@ -144,14 +144,14 @@ pub(crate) fn versions_after(
     rows.collect::<Result<_, _>>().map_err(failed)
 }
 
-/// The last entry that is in the database.
+/// Returns the index of the last log entry in the database.
 pub(crate) fn index(connection: &Connection) -> Result<Option<u64>, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at("applied", &[], &e);
     let mut statement = connection.prepare_cached(INDEX).map_err(failed)?;
     statement.query_row([], |row| row.get::<_, Option<i64>>(0)).map(|at| at.map(i64::cast_unsigned)).map_err(failed)
 }
 
-/// How far the database is, and what it adds up to.
+/// Returns the database's applied position and state sum.
 pub(crate) fn meta(connection: &Connection) -> Result<Meta, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at("applied", &[], &e);
     let mut statement = connection.prepare_cached(META).map_err(failed)?;
@@ -169,7 +169,8 @@ pub(crate) fn meta(connection: &Connection) -> Result<Meta, StoreError> {
         .map_err(failed)
 }
 
-/// Not a part of [`Meta`], which a snapshot of an older schema has, too.
+/// Returns the latest command timestamp. It is separate from [`Meta`], which must be readable from snapshots with an
+/// older schema.
 pub(crate) fn newest(connection: &Connection) -> Result<Timestamp, StoreError> {
     let failed = |e: rusqlite::Error| StoreError::at("applied", &[], &e);
     let mut statement = connection.prepare_cached(NEWEST).map_err(failed)?;
@@ -185,7 +186,7 @@ pub(crate) fn membership(connection: &Connection) -> Result<Option<(Position, Ve
         .map_err(failed)
 }
 
-/// Hands over every row of `tables` as it lies there, without copying any.
+/// Calls `visit` for every row of `tables`, without copying.
 pub(crate) fn each_parts(
     connection: &Connection,
     tables: &[Table],
@@ -204,7 +205,7 @@ pub(crate) fn each_parts(
     Ok(())
 }
 
-/// Hands over every row of `table`, until `take` fails.
+/// Calls `visit` for every row of `table`, until it fails.
 pub(crate) fn each_row<E: From<StoreError>>(
     connection: &Connection,
     table: Table,
@@ -216,7 +217,7 @@ pub(crate) fn each_row<E: From<StoreError>>(
     rows.try_for_each(|row| take(row.map_err(failed)?))
 }
 
-/// Hands over every blob with its number, until `take` fails.
+/// Calls `visit` for every blob and its id, until it fails.
 pub(crate) fn each_version<E: From<StoreError>>(
     connection: &Connection,
     mut take: impl FnMut(u64, VersionBlob) -> Result<(), E>,
@@ -230,12 +231,12 @@ pub(crate) fn each_version<E: From<StoreError>>(
     })
 }
 
-/// The key in the first column, as it lies in the page.
+/// Borrows the key in the first column.
 fn key<'a>(row: &'a rusqlite::Row<'_>) -> rusqlite::Result<&'a [u8]> {
     Ok(row.get_ref(0)?.as_blob()?)
 }
 
-/// The columns rev, grp, due, head and body from column `at` on, as they lie in the page.
+/// Borrows the columns rev, grp, due, head and body, starting at column `at`.
 pub(crate) fn parts<'a>(row: &'a rusqlite::Row<'_>, at: usize) -> rusqlite::Result<Parts<'a>> {
     Ok(Parts {
         rev: row.get_ref(at)?.as_i64()?.cast_unsigned(),

@@ -1,11 +1,11 @@
-//! What is applied and not in the database yet: rows and version blobs in memory, laid over those in SQLite.
+//! In-memory rows and version blobs that are applied but not yet in SQLite. They shadow those in the database.
 //!
-//! The Raft log holds all of it until the database does, so nothing here need survive. WHY: one transaction for thousands of
-//! commands writes a page once that many of them change, and not at all what came and went meanwhile; and whoever waits for a
-//! write does not wait for SQLite.
+//! The Raft log holds these changes until the database does, so they need not survive a crash. Flushing thousands of
+//! commands in one transaction writes a shared page once and skips short-lived rows, and clients do not wait for
+//! SQLite.
 //!
-//! A reader sees one state for as long as it looks: each value bears the number of the batch that wrote it, and a [`View`]
-//! shows none that is newer than itself. What no view shows any more goes with the next change in its place.
+//! Readers see a consistent state: each value is tagged with the batch that wrote it, and a [`View`] ignores later
+//! batches. Values that no view can see are dropped at the next write to their key.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -19,19 +19,19 @@ use rusqlite::Connection;
 use crate::reader::Meta;
 use crate::{Position, StoreError, lookup};
 
-/// What a value takes beside its content, near enough.
+/// Approximate memory overhead per value.
 const OVERHEAD_BYTES: usize = 250;
 
-/// Bytes of a page of the database.
+/// The database's page size.
 const PAGE_BYTES: usize = 4096;
-/// Pages that a row changes: rows stand in no order that had to do with time, so each has one of its own, and so has the old
-/// blob that goes with it. New ones come one behind the other.
+/// Pages written per changed row. Rows are not ordered by time, so each dirties its own page, and so does its old blob.
+/// New blobs are appended.
 const ROW_PAGES: usize = 2;
 
-/// Views that are remembered before those among them are looked for that nobody holds.
+/// Number of tracked views at which dropped ones are pruned.
 const SHOWN_MAX: usize = 1024;
 
-/// A row, and what it adds to the sum over all rows.
+/// A row with its digest.
 #[derive(Debug)]
 pub(crate) struct Kept {
     pub(crate) row: Row,
@@ -45,13 +45,13 @@ pub(crate) struct Blob {
     pub(crate) payload: Payload,
 }
 
-/// What a data key encrypts: it never changes.
+/// The encrypted payload of a version, which never changes.
 #[derive(Clone, Debug)]
 pub(crate) enum Payload {
-    /// It came lately.
+    /// Recently written, and held in memory.
     Here(Arc<[u8]>),
-    /// The database has it, and so many bytes of it. WHY: a rotation of the keyring wraps the data key of every version anew,
-    /// and all of them together are more than a memory holds.
+    /// Only in the database, with this length. A keyring rotation rewraps the data key of every version, and their
+    /// payloads would not fit in memory.
     Beneath(usize),
 }
 
@@ -60,7 +60,7 @@ impl Blob {
         Self { wrapped: wrapped.clone(), payload: Payload::Here(payload.as_slice().into()) }
     }
 
-    /// All of the blob `id`, of which `connection` has what is not here.
+    /// Returns the complete blob `id`, reading its payload from `connection` if necessary.
     pub(crate) fn whole(&self, connection: &Connection, id: u64) -> Result<Option<VersionBlob>, StoreError> {
         let payload = match &self.payload {
             Payload::Here(payload) => Some(payload.to_vec()),
@@ -69,7 +69,7 @@ impl Blob {
         Ok(payload.map(|payload| VersionBlob { wrapped: self.wrapped.clone(), payload }))
     }
 
-    /// The bytes that the database writes for it.
+    /// Returns the number of bytes that the database writes for this blob.
     fn bytes(&self) -> usize {
         let payload = match &self.payload {
             Payload::Here(payload) => payload.len(),
@@ -79,17 +79,17 @@ impl Blob {
     }
 }
 
-/// What became of a row or a blob: `None` if it is gone.
+/// The latest value of a row or blob; `None` if it was removed.
 pub(crate) type Latest<T> = Option<Arc<T>>;
 
-/// What one command leaves.
+/// The changes of one command.
 #[derive(Debug, Default)]
 pub(crate) struct Left {
     pub(crate) rows: Vec<(Table, Vec<u8>, Latest<Kept>)>,
     pub(crate) versions: Vec<(u64, Latest<Blob>)>,
 }
 
-/// Values of one row or blob, each with the batch that wrote it, the newest last.
+/// The values of one row or blob, each with the batch that wrote it, oldest first.
 #[derive(Debug)]
 struct Values<T>(Vec<(u64, Latest<T>)>);
 
@@ -98,13 +98,13 @@ impl<T> Values<T> {
         self.0.iter().rev().find(|(of, _)| *of <= batch).map(|(_, value)| value)
     }
 
-    /// Adds a value, and lets go of those that nobody sees who looks at the batch `oldest` or a later one. Gives the bytes by
-    /// which it grew, where `size` is that of a value.
+    /// Adds a value and drops those that are invisible from batch `oldest` on. Returns the change in bytes, measured
+    /// with `size`.
     fn put(&mut self, batch: u64, oldest: u64, value: Latest<T>, size: impl Fn(&T) -> usize) -> isize {
         let size = |value: &Latest<T>| (OVERHEAD_BYTES + value.as_deref().map_or(0, &size)).cast_signed();
         let added = size(&value);
         self.0.push((batch, value));
-        // Nobody sees a batch in the making.
+        // The batch in progress is not visible yet.
         let seen = self.0.iter().rposition(|(of, _)| *of <= oldest).unwrap_or(0);
         added - self.0.drain(..seen).map(|(_, gone)| size(&gone)).sum::<isize>()
     }
@@ -116,7 +116,7 @@ impl<T> Default for Values<T> {
     }
 }
 
-/// Changes of some time, all of which go into the database together.
+/// Changes that are flushed to the database together.
 #[derive(Debug, Default)]
 pub(crate) struct Layer(RwLock<Changes>);
 
@@ -127,7 +127,7 @@ struct Changes {
     groups: BTreeSet<(Table, Vec<u8>, Vec<u8>)>,
     versions: BTreeMap<u64, Values<Blob>>,
     bytes: usize,
-    /// How many rows there are.
+    /// The number of changed rows.
     changed: usize,
 }
 
@@ -160,7 +160,7 @@ impl Layer {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Hands over the last value of each row, by table and key, and then of each blob, by number.
+    /// Visits the latest value of each row, by table and key, and then of each blob, by id.
     pub(crate) fn each<E>(
         &self,
         mut row: impl FnMut(Table, &[u8], Option<&Row>) -> Result<(), E>,
@@ -180,7 +180,7 @@ impl Layer {
     }
 }
 
-/// How far the state is.
+/// The metadata of the state as of the last applied entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Standing {
     pub(crate) meta: Meta,
@@ -189,47 +189,47 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    /// The last applied entry.
+    /// Returns the index of the last applied entry.
     pub(crate) fn index(&self) -> Option<u64> {
         self.meta.applied.map(|at| at.index)
     }
 }
 
-/// A layer that grows no more, and how far the state is with it.
+/// An immutable layer, with the applied state after it.
 #[derive(Clone, Debug)]
 pub(crate) struct Full {
     pub(crate) layer: Arc<Layer>,
     pub(crate) standing: Standing,
 }
 
-/// One state, as far as it is not in the database alone.
+/// A consistent view of the memtable.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     batch: u64,
     growing: Arc<Layer>,
-    /// On its way into the database.
+    /// The layer that is being flushed.
     leaving: Option<Full>,
-    /// In the database already. WHY: kept, since what changed lately is asked for most, and a reader's cache is empty after
-    /// each transaction.
+    /// The last flushed layer. It is retained because recent changes are read most, and each transaction empties the
+    /// readers' caches.
     settled: Option<Full>,
-    /// The last entry of which the database alone has something.
+    /// The index of the last entry that is only in the database.
     beneath: Option<u64>,
     pub(crate) standing: Standing,
 }
 
 impl View {
-    /// The last applied entry.
+    /// Returns the index of the last applied entry.
     pub(crate) fn index(&self) -> Option<u64> {
         self.standing.index()
     }
 
-    /// The last entry of which the database alone has something.
+    /// Returns the index of the last entry that is only in the database.
     pub(crate) fn beneath(&self) -> Option<u64> {
         self.beneath
     }
 
-    /// Whether this view and a database with everything up to `index` are one state: the one lacks nothing that the other left
-    /// out, and the other is not ahead.
+    /// Whether this view and a database at `index` form a consistent state: there is no gap between them, and the
+    /// database is not ahead.
     pub(crate) fn fits(&self, index: Option<u64>) -> bool {
         self.beneath <= index && index <= self.index()
     }
@@ -240,17 +240,18 @@ impl View {
         std::iter::once(&*self.growing).chain(full)
     }
 
-    /// The row, if it changed lately.
+    /// Returns the row, if the memtable has an entry for it.
     pub(crate) fn row(&self, table: Table, key: &[u8]) -> Option<Latest<Kept>> {
         self.layers().find_map(|layer| layer.read().rows(table).get(key)?.at(self.batch).cloned())
     }
 
-    /// The blob, if it changed lately.
+    /// Returns the blob, if the memtable has an entry for it.
     pub(crate) fn version(&self, id: u64) -> Option<Latest<Blob>> {
         self.layers().find_map(|layer| layer.read().versions.get(&id)?.at(self.batch).cloned())
     }
 
-    /// Rows of a range that changed lately and whose keys begin with `prefix`; so does its start.
+    /// Returns the memtable's rows in `range` whose keys begin with `prefix`. The range must start with that prefix
+    /// too.
     pub(crate) fn rows(
         &self,
         table: Table,
@@ -266,7 +267,7 @@ impl View {
         found
     }
 
-    /// Blobs of a range that changed lately.
+    /// Returns the memtable's blobs in `range`.
     pub(crate) fn versions(&self, range: (Bound<&u64>, Bound<&u64>)) -> BTreeMap<u64, Latest<Blob>> {
         let mut found = BTreeMap::new();
         for layer in self.layers().rev() {
@@ -277,7 +278,7 @@ impl View {
         found
     }
 
-    /// Rows of a group among those that changed lately, by key.
+    /// Returns the memtable's rows of a group, by key.
     pub(crate) fn group(&self, table: Table, group: &[u8]) -> BTreeMap<Vec<u8>, Arc<Kept>> {
         let mut keys = BTreeSet::new();
         for layer in self.layers() {
@@ -294,26 +295,27 @@ impl View {
     }
 }
 
-/// The newest view, for whoever looks.
+/// Publishes the latest view to readers.
 #[derive(Debug)]
 pub(crate) struct Memtable {
     view: ArcSwap<View>,
-    /// Held by whoever puts another view in place: the batches of those that somebody may still look at, the oldest first.
+    /// Locked while a new view is built. Lists the views that may still be in use, oldest first, with their batch
+    /// numbers.
     turn: Mutex<VecDeque<(u64, Weak<View>)>>,
-    /// A batch was begun and not ended: for good, if nobody has the turn.
+    /// Whether a batch has unpublished changes. If the lock is free, the batch was abandoned, which is permanent.
     half: AtomicBool,
 }
 
-/// The right to put the next view in place.
+/// Exclusive access for building and publishing the next view.
 pub(crate) struct Turn<'a> {
     memtable: &'a Memtable,
-    /// What comes next.
+    /// The view under construction.
     pub(crate) next: View,
     shown: MutexGuard<'a, VecDeque<(u64, Weak<View>)>>,
 }
 
 impl Memtable {
-    /// Nothing over a database that stands like this.
+    /// Creates an empty memtable over a database with this applied state.
     pub(crate) fn new(standing: Standing) -> Self {
         let (growing, beneath) = (Arc::default(), standing.index());
         let view = View { batch: 0, growing, leaving: None, settled: None, beneath, standing };
@@ -322,15 +324,15 @@ impl Memtable {
         Self { view: ArcSwap::new(view), turn: Mutex::new(shown), half: AtomicBool::new(false) }
     }
 
-    /// The state as it is.
+    /// Returns the latest view.
     pub(crate) fn view(&self) -> Arc<View> {
         self.view.load_full()
     }
 
-    /// Begins another batch.
+    /// Begins a batch.
     ///
     /// # Errors
-    /// [`StoreError::Broken`]: a batch was left half done, and nobody may take it for a state, or go on from there.
+    /// [`StoreError::Broken`] if an earlier batch was abandoned: its changes must not be published or built upon.
     pub(crate) fn begin(&self) -> Result<Turn<'_>, StoreError> {
         let mut shown = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         if self.half.load(Ordering::Relaxed) {
@@ -347,21 +349,21 @@ impl Memtable {
         Ok(Turn { memtable: self, next, shown })
     }
 
-    /// Bytes of what the database lacks, near enough.
+    /// Estimates the bytes that are not flushed yet.
     pub(crate) fn bytes(&self) -> usize {
         let view = self.view.load();
         view.growing.read().bytes + view.leaving.as_ref().map_or(0, |full| full.layer.read().bytes)
     }
 
-    /// Pages that the database will have to write for what it lacks, near enough.
+    /// Estimates the pages that the next flush writes.
     pub(crate) fn pages(&self) -> usize {
         let view = self.view.load();
         let changes = view.growing.read();
         (changes.changed * ROW_PAGES).max(changes.bytes / PAGE_BYTES)
     }
 
-    /// What the database lacks, as far as it can go there in one transaction: the same again until [`Memtable::settle`].
-    /// `None` if it lacks nothing.
+    /// Freezes and returns the next layer to flush, or `None` if there are no changes. Returns the same layer until
+    /// [`Memtable::finish_flush`].
     ///
     /// # Errors
     /// As [`Memtable::begin`].
@@ -380,8 +382,8 @@ impl Memtable {
         Ok(leaving)
     }
 
-    /// What was leaving is in the database. Gives the layer that is let go for it. WHY: freeing it takes a while, and should
-    /// not be left to the last reader that sees it.
+    /// Marks the frozen layer as flushed and returns the layer that it replaces. Freeing that is slow, and should not
+    /// be left to the last reader that uses it.
     ///
     /// # Errors
     /// As [`Memtable::begin`].
@@ -397,7 +399,7 @@ impl Memtable {
         Ok(before.map(|full| full.layer))
     }
 
-    /// Lets go of all that the database has, too.
+    /// Drops the flushed layer.
     ///
     /// # Errors
     /// As [`Memtable::begin`].
@@ -412,7 +414,7 @@ impl Memtable {
 }
 
 impl Turn<'_> {
-    /// Adds what one command leaves; later commands of the batch see it, nobody else does yet.
+    /// Adds the changes of one command. Until it is published, only later commands of this batch see them.
     pub(crate) fn put(&self, left: Left) {
         self.memtable.half.store(true, Ordering::Relaxed);
         let mut changes = self.next.growing.0.write().unwrap_or_else(PoisonError::into_inner);
@@ -420,7 +422,7 @@ impl Turn<'_> {
         changes.put(self.next.batch, oldest, left);
     }
 
-    /// Shows the batch.
+    /// Publishes the batch to readers.
     pub(crate) fn end(mut self) {
         let view = Arc::new(self.next);
         self.shown.push_back((view.batch, Arc::downgrade(&view)));
@@ -459,13 +461,13 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sees_any_more_is_let_go() {
+    fn drops_values_that_no_view_sees() {
         let memtable = memtable();
         put(&memtable, 1);
         let first = memtable.view();
         (2..100).for_each(|rev| put(&memtable, rev));
         assert_eq!((rev(&first), rev(&memtable.view())), (Some(1), Some(99)));
-        assert!(memtable.bytes() > 99_000, "who looks at the first holds what came after it");
+        assert!(memtable.bytes() > 99_000, "an old view retains all later values");
         drop(first);
         put(&memtable, 100);
         assert_eq!(rev(&memtable.view()), Some(100));
@@ -473,13 +475,13 @@ mod tests {
 
         let layer = Arc::downgrade(&memtable.leave().unwrap().unwrap().layer);
         assert!(memtable.settle().unwrap().is_none());
-        assert_eq!(rev(&memtable.view()), Some(100), "the latest stay for a while");
+        assert_eq!(rev(&memtable.view()), Some(100), "the flushed layer is retained");
         memtable.forget().unwrap();
         assert_eq!((layer.strong_count(), rev(&memtable.view())), (0, None));
     }
 
     #[test]
-    fn a_batch_that_was_left_half_done_is_never_shown() {
+    fn abandoned_batch_is_never_published() {
         let memtable = memtable();
         put(&memtable, 1);
         let leaving = memtable.leave().unwrap();

@@ -1,8 +1,8 @@
-//! The schema, brought up to date one step at a time. Forward only.
+//! Forward-only schema migrations.
 //!
-//! Two numbers say how far a database is. The table `migrations` tells which steps made it. `user_version` tells what a keyward
-//! must know to go on with it: of a step that only adds tables, nothing as long as these are empty. So an older keyward can take
-//! the place of a newer one again, until a row comes into one of them.
+//! The table `migrations` records which migrations ran. `user_version` is the schema version that a binary must support
+//! to open the database. A migration that only adds tables does not raise it while those are empty, so a downgrade is
+//! possible until the first row is written to one of them.
 
 use std::path::Path;
 
@@ -12,15 +12,15 @@ use sha2::{Digest, Sha256};
 
 use crate::StoreError;
 
-/// One step of the schema: a file of `migrations/`, its reason at the top.
+/// One migration: a file in `migrations/`, with its reason at the top.
 struct Migration {
     name: &'static str,
     sql: &'static str,
-    /// Tables whose first row makes the step one that a keyward must know. None: it must know it at once.
+    /// Tables whose first row raises `user_version` to this migration. If empty, the migration raises it at once.
     waits_for: &'static [Table],
 }
 
-/// Every step, in order; the first has number 1. A step that was released never changes.
+/// All migrations in order, numbered from 1. A released migration never changes.
 const MIGRATIONS: &[Migration] = &[
     Migration { name: "0001_state", sql: include_str!("../migrations/0001_state.sql"), waits_for: &[] },
     Migration { name: "0002_repeats", sql: include_str!("../migrations/0002_repeats.sql"), waits_for: &[] },
@@ -40,7 +40,7 @@ const MIGRATIONS: &[Migration] = &[
     },
 ];
 
-/// Refuses a database that only a newer keyward can go on with; else gives its `user_version`.
+/// Returns the database's `user_version`, or an error if it requires a newer binary.
 pub(crate) fn check_version(connection: &Connection, file: &Path) -> Result<i64, StoreError> {
     let found = version(connection)?;
     let known = MIGRATIONS.len() as i64;
@@ -50,32 +50,32 @@ pub(crate) fn check_version(connection: &Connection, file: &Path) -> Result<i64,
     Ok(found)
 }
 
-/// What a keyward must know to go on with this database.
+/// Returns the schema version that a binary must support to open this database.
 pub(crate) fn version(connection: &Connection) -> Result<i64, StoreError> {
     connection.pragma_query_value(None, "user_version", |r| r.get(0)).map_err(|e| failed(&e))
 }
 
-/// Says that a keyward must know the steps up to `number`. Part of the transaction that is under way, if there is one.
+/// Sets the required schema version, as part of the current transaction if there is one.
 pub(crate) fn set_version(connection: &Connection, number: i64) -> Result<(), StoreError> {
     connection.pragma_update(None, "user_version", number).map_err(|e| failed(&e))
 }
 
-/// The step that a keyward must know where `table` has rows; 0 for tables that every one knows that opens the database.
+/// Returns the schema version required once `table` has rows; 0 if the table requires nothing extra.
 pub(crate) fn step_of(table: Table) -> i64 {
     (1..).zip(MIGRATIONS).find(|(_, step)| step.waits_for.contains(&table)).map_or(0, |(number, _)| number)
 }
 
-/// Runs the steps that `file` does not have yet, each in one transaction.
+/// Runs the pending migrations, each in its own transaction.
 pub(crate) fn run(connection: &mut Connection, file: &Path) -> Result<(), StoreError> {
     let version = check_version(connection, file)?;
-    // A new database has no table of steps yet.
+    // A new database has no `migrations` table yet.
     let last = if version == 0 { 0 } else { connection.query_row(LAST, [], |r| r.get(0)).map_err(|e| failed(&e))? };
     for (number, migration) in (1..).zip(MIGRATIONS) {
         let checksum: [u8; 32] = Sha256::digest(migration.sql).into();
         if number <= version.max(last) {
             let recorded = connection.query_row(RECORDED, [number], |r| r.get::<_, [u8; 32]>(0)).optional();
             let Some(recorded) = recorded.map_err(|e| failed(&e))? else {
-                return Err(StoreError::corrupt("migrations", &[], "a step is missing"));
+                return Err(StoreError::corrupt("migrations", &[], "a migration is missing"));
             };
             if recorded != checksum {
                 return Err(StoreError::OtherMigration { path: file.to_owned(), number });
@@ -93,7 +93,7 @@ pub(crate) fn run(connection: &mut Connection, file: &Path) -> Result<(), StoreE
     Ok(())
 }
 
-/// The tables of sealed rows that the database has: a snapshot of an older keyward lacks the newest.
+/// Returns the database's tables of sealed rows. A snapshot from an older version lacks the newest.
 pub(crate) fn tables(connection: &Connection) -> Result<Vec<Table>, StoreError> {
     let mut statement = connection.prepare(TABLES).map_err(|e| failed(&e))?;
     let names = statement.query_map([], |row| row.get::<_, String>(0)).map_err(|e| failed(&e))?;

@@ -1,4 +1,4 @@
-//! Whether a command fits the state, and what it leaves, decided before anything of it is in place.
+//! Validates a command against the state and computes its changes, before any of them is applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,25 +10,26 @@ use crate::memtable::{Blob, Kept, Latest, Left, Payload, View};
 use crate::sql::{PerTable, per_table};
 use crate::{StoreError, lookup, row_digest};
 
-/// The state that a command is held against.
+/// The state that a command is validated against.
 pub(crate) struct Past<'a> {
-    /// What changed lately, with the commands before this one.
+    /// The memtable, including the earlier commands of this batch.
     pub(crate) view: &'a View,
-    /// The database beneath.
+    /// The database below the memtable.
     pub(crate) connection: &'a Connection,
 }
 
-/// What the state adds up to after a command that fits, and what that leaves.
+/// The changes of a valid command, with the resulting state sum.
 pub(crate) struct Fit {
     pub(crate) sum: StateSum,
     pub(crate) last_version: u64,
     pub(crate) left: Left,
 }
 
-/// Looks whether `command` fits the state `past`, which `sum` and `last_version` describe; `None` if it does not.
+/// Validates `command` against `prior`, which has this `sum` and `last_version`. Returns `None` if the command is
+/// stale.
 ///
-/// It fits if it was decided on this very sum and every change of it finds the revision it expects, where a later change
-/// sees what an earlier one of the same command did.
+/// It is valid if it was prepared for exactly this sum and each change finds the revision that it expects. A change
+/// sees the earlier changes of the same command.
 pub(crate) fn fit(
     past: &Past<'_>,
     sum: StateSum,
@@ -72,7 +73,7 @@ pub(crate) fn fit(
                 last_version = *id;
                 versions.insert(*id, Some(Arc::new(Blob::new(blob))));
             }
-            // Both are content with a blob that is gone.
+            // Rewrapping or erasing a missing blob does nothing.
             Change::Rewrap { id, wrapped } => {
                 let payload = match versions.get(id) {
                     Some(known) => known.as_ref().map(|blob| blob.payload.clone()),
@@ -90,7 +91,7 @@ pub(crate) fn fit(
     Ok(Some(Fit { sum, last_version, left }))
 }
 
-/// What counts of a row that stands in its place.
+/// The revision and digest of an existing row.
 #[derive(Clone, Copy)]
 struct Standing {
     rev: u64,
@@ -116,7 +117,7 @@ impl Past<'_> {
         Ok(Some(Standing { rev: parts.rev, digest: parts.digest(table, key) }))
     }
 
-    /// That of the blob `id`, if there is one.
+    /// Returns the payload of the blob `id`, if it exists.
     fn payload(&self, id: u64) -> Result<Option<Payload>, StoreError> {
         match self.view.version(id) {
             Some(latest) => Ok(latest.map(|blob| blob.payload.clone())),
@@ -128,5 +129,5 @@ impl Past<'_> {
 pub(crate) const STANDING: PerTable =
     per_table!("-- storage::plan::standing\nSELECT rev, grp, due, head, body FROM ", " WHERE key = ?1");
 
-/// SQLite's integers are signed; nothing counts that far.
+/// SQLite's integers are signed. No counter reaches this limit.
 const SIGNED_MAX: u64 = i64::MAX as u64;

@@ -1,4 +1,4 @@
-//! How SQLite runs the hot statements: golden, so that a look-up never turns into a scan unseen.
+//! Golden tests of the query plans of hot statements, so that no lookup turns into a scan unnoticed.
 
 use keyward_model::Table;
 
@@ -45,7 +45,7 @@ fn hot_statements_use_their_index() {
         found.push_str(text);
         found.push('\n');
         let mut statement = connection.prepare(&format!("EXPLAIN QUERY PLAN {text}")).unwrap();
-        // SQLite binds NULL to what is not bound.
+        // Unbound parameters are NULL.
         let mut rows = statement.raw_query();
         while let Some(row) = rows.next().unwrap() {
             found.push_str("    ");
@@ -59,7 +59,7 @@ fn hot_statements_use_their_index() {
 }
 
 #[test]
-fn a_statement_is_planned_once_whatever_is_bound() {
+fn statements_are_not_replanned_for_new_values() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::open(folder.path(), &Options::default()).unwrap();
     let connection = connect::open(store.place().file(), Role::Reader, &Options::default()).unwrap();

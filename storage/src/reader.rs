@@ -1,4 +1,4 @@
-//! Looking things up: what the database says, with what changed lately laid over it.
+//! Reads of the state: the database merged with the memtable.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ use crate::recent::Recent;
 use crate::store::Place;
 use crate::{Position, Store, StoreError, lookup};
 
-/// A reader: one per thread. Each call sees all that was applied before it, also when another state was put in the place of
-/// the one before; what is read between [`Reader::pin`] and [`Reader::unpin`] is of one state.
+/// A reader, one per thread. Each call sees everything applied before it, even after a snapshot was installed. All
+/// reads between [`Reader::pin`] and [`Reader::unpin`] see the same state.
 #[derive(Debug)]
 pub struct Reader {
     held: RefCell<Held>,
@@ -24,29 +24,29 @@ pub struct Reader {
     store: Store,
 }
 
-/// A connection to one of the states that a store had.
+/// A connection to one generation of the database.
 #[derive(Debug)]
 struct Held {
     connection: Connection,
     pinned: Option<Pinned>,
-    /// Keeps the files. WHY: after the connection, so that they go when it is closed.
+    /// Keeps the files alive. Declared after the connection, so that they are removed after it is closed.
     place: Arc<Place>,
 }
 
-/// What a read transaction shows.
+/// The state that a read transaction sees.
 #[derive(Debug)]
 struct Pinned {
     view: Arc<View>,
-    /// The last entry that the database had when the transaction began.
+    /// The database's last log index when the transaction began.
     index: Option<u64>,
 }
 
-/// How far the state is, and what it adds up to.
+/// The applied position and the state sum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Meta {
     /// The last applied log entry.
     pub applied: Option<Position>,
-    /// The sum over all rows, as kept by `apply`.
+    /// The sum over all rows, as maintained by `apply`.
     pub sum: StateSum,
     /// The leader's signature over the sum; zeros before the first command.
     pub signature: [u8; 32],
@@ -54,14 +54,14 @@ pub struct Meta {
     pub last_version: u64,
 }
 
-/// What a scan of all rows found.
+/// The result of a scan of all rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Verification {
-    /// What the state says about itself, in the same moment.
+    /// The stored metadata at the time of the scan.
     pub meta: Meta,
-    /// What its rows really add up to. If that is not `meta.sum`, it was changed from outside.
+    /// The actual sum of the rows. If it differs from `meta.sum`, the database was modified externally.
     pub found: StateSum,
-    /// How many rows there are.
+    /// The number of rows.
     pub rows: u64,
 }
 
@@ -70,15 +70,15 @@ impl Reader {
         Ok(Self { held: RefCell::new(Held::open(&store)?), recent: RefCell::default(), store })
     }
 
-    /// Look-ups until [`Reader::unpin`] see the state as it is now, and take no lock on the database each. Called again, it
-    /// moves on to the state as it is then.
+    /// Pins the current state: lookups until [`Reader::unpin`] see it and share one database lock. Calling it again
+    /// advances to the latest state.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn pin(&self) -> Result<(), StoreError> {
         let mut held = self.held.borrow_mut();
         if !held.place.counts() {
-            // First: should the other one not open, nobody may take this one for the state.
+            // Unpin first: if the new database fails to open, the old one must not be read as current.
             held.unpin()?;
             *held = Held::open(&self.store)?;
             self.recent.take();
@@ -87,31 +87,31 @@ impl Reader {
         Ok(())
     }
 
-    /// Ends what [`Reader::pin`] began.
+    /// Releases the pinned state.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn unpin(&self) -> Result<(), StoreError> {
         self.held.borrow_mut().unpin()
     }
 
-    /// Runs `look` on the pinned state, or on the one that there is now.
-    fn look<T>(&self, look: impl FnOnce(&Connection, &View) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    /// Runs `read` on the pinned state, or on the current one if none is pinned.
+    fn look<T>(&self, read: impl FnOnce(&Connection, &View) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let held = self.held.borrow();
         if let Some(pinned) = &held.pinned {
-            return look(&held.connection, &pinned.view);
+            return read(&held.connection, &pinned.view);
         }
         drop(held);
         self.pin()?;
-        let found = self.look(look);
+        let found = self.look(read);
         self.unpin()?;
         found
     }
 
-    /// The row under `key`.
+    /// Returns the row under `key`.
     ///
     /// # Errors
-    /// As all look-ups: [`StoreError`] if the database fails or is damaged.
+    /// The database fails or is corrupt.
     pub fn row(&self, table: Table, key: &[u8]) -> Result<Option<Row>, StoreError> {
         self.look(|connection, view| match view.row(table, key) {
             Some(latest) => Ok(latest.map(|kept| kept.row.clone())),
@@ -119,18 +119,19 @@ impl Reader {
         })
     }
 
-    /// The row under `key` as it is now, whatever is pinned, if it changed lately: asks no database. `Some(None)`: it is gone.
+    /// Returns the latest row under `key` if the memtable has it, ignoring any pin and the database. `Some(None)` means
+    /// that it was removed.
     pub fn latest(&self, table: Table, key: &[u8]) -> Option<Option<Row>> {
         let place = Arc::clone(&self.held.borrow().place);
         let latest = place.memtable().view().row(table, key).filter(|_| place.counts())?;
         Some(latest.map(|kept| kept.row.clone()))
     }
 
-    /// The secret's row under `key`, and the version blob that its `head` names, in one look-up. The blob is `None` if the row
-    /// names none, or one that was erased.
+    /// Returns the secret's row under `key` and the version blob that its `head` refers to, in one lookup. The blob is
+    /// `None` if there is no head or it was erased.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn secret(&self, key: &[u8]) -> Result<Option<(Row, Option<VersionBlob>)>, StoreError> {
         self.look(|connection, view| {
             if let Some(latest) = view.row(Table::Secrets, key) {
@@ -156,18 +157,18 @@ impl Reader {
         })
     }
 
-    /// The blob with this number, unless it was erased.
+    /// Returns the blob with this id, unless it was erased.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn version(&self, id: u64) -> Result<Option<VersionBlob>, StoreError> {
         self.look(|connection, view| version(connection, view, id))
     }
 
-    /// At most `limit` rows whose key begins with `prefix`, by key, from the first one after `after`.
+    /// Returns up to `limit` rows after `after` whose keys begin with `prefix`, in key order.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn children(
         &self,
         table: Table,
@@ -196,7 +197,7 @@ impl Reader {
     /// Whether any row's key begins with `prefix`.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn has_child(&self, table: Table, prefix: &[u8]) -> Result<bool, StoreError> {
         let has = self.look(|connection, view| {
             let key = lookup::first_key(connection, table, prefix)?.filter(|key| key.starts_with(prefix));
@@ -209,10 +210,10 @@ impl Reader {
         has.map_or_else(|| Ok(!self.children(table, prefix, None, 1)?.is_empty()), Ok)
     }
 
-    /// How many rows the table has. Reads all of it.
+    /// Counts the rows of a table with a full scan.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn count(&self, table: Table) -> Result<u64, StoreError> {
         self.look(|connection, view| {
             let mut count = lookup::count(connection, table)?;
@@ -224,11 +225,11 @@ impl Reader {
         })
     }
 
-    /// At most `limit` rows of a group that is not empty, by key, from the first one after `after`. An index look-up in the
-    /// tables whose rows have groups; in any other one it reads all rows.
+    /// Returns up to `limit` rows of the non-empty `group` after `after`, in key order. Uses an index in tables with
+    /// groups, and a full scan in others.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn group(
         &self,
         table: Table,
@@ -256,15 +257,15 @@ impl Reader {
         })
     }
 
-    /// At most `limit` rows that fall due at `until` (nanoseconds since 1970) or before, the most overdue first. An index
-    /// look-up in the tables whose rows fall due; in any other one it reads all rows.
+    /// Returns up to `limit` rows that are due by `until` (Unix nanoseconds), earliest first. Uses an index in tables
+    /// with due times, and a full scan in others.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn due(&self, table: Table, until: i64, limit: usize) -> Result<Vec<Row>, StoreError> {
         self.look(|connection, view| {
             let latest = view.rows(table, &[], ALL);
-            // Each of these may stand for one of those that are read.
+            // Each memtable entry may shadow one row of the page.
             let page = lookup::due(connection, table, until, limit.saturating_add(latest.len()))?;
             let mut found = laid_over(page, latest);
             found.retain(|row| row.due.is_some_and(|due| due <= until));
@@ -274,18 +275,18 @@ impl Reader {
         })
     }
 
-    /// At most `limit` rows, by key, from the first one after `after`: for walking through a whole table.
+    /// Returns up to `limit` rows after `after`, in key order, for paging through a table.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn scan(&self, table: Table, after: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StoreError> {
         self.children(table, &[], after, limit)
     }
 
-    /// The numbers and wrapped keys of at most `limit` version blobs after `id`, in order: for wrapping them anew.
+    /// Returns the ids and wrapped keys of up to `limit` version blobs after `id`, in order, for rewrapping.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn versions_after(&self, id: u64, limit: usize) -> Result<Vec<(u64, Vec<u8>)>, StoreError> {
         self.look(|connection, view| {
             let (mut found, mut after) = (Vec::new(), id);
@@ -311,34 +312,34 @@ impl Reader {
         })
     }
 
-    /// How far the state is, and what it adds up to.
+    /// Returns the applied position and the state sum.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn meta(&self) -> Result<Meta, StoreError> {
         self.look(|_, view| Ok(view.standing.meta))
     }
 
-    /// The newest moment that a command in this state was stamped with; 0 before the first.
+    /// Returns the latest timestamp of any applied command; 0 before the first.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn newest(&self) -> Result<Timestamp, StoreError> {
         self.look(|_, view| Ok(view.standing.newest))
     }
 
-    /// The last applied membership and where it stood in the log.
+    /// Returns the last applied membership and its log position.
     ///
     /// # Errors
-    /// As all look-ups.
+    /// The database fails or is corrupt.
     pub fn membership(&self) -> Result<Option<(Position, Vec<u8>)>, StoreError> {
         self.look(|_, view| Ok(view.standing.membership.as_deref().cloned()))
     }
 
-    /// Hands over every row of one state, table by table, until `take` fails.
+    /// Calls `visit` for every row of one consistent state, table by table, until it fails.
     ///
     /// # Errors
-    /// As all look-ups, and what `take` returns.
+    /// The database fails or is corrupt, or `visit` fails.
     pub fn each_row<E: From<StoreError>>(&self, mut take: impl FnMut(Table, Row) -> Result<(), E>) -> Result<(), E> {
         self.look(|connection, view| {
             Ok(Table::ALL.into_iter().try_for_each(|table| {
@@ -350,7 +351,7 @@ impl Reader {
         })?
     }
 
-    /// The same for the blobs of versions, each with its number.
+    /// Calls `visit` for every version blob and its id, until it fails.
     ///
     /// # Errors
     /// As [`Reader::each_row`].
@@ -367,11 +368,12 @@ impl Reader {
         })?
     }
 
-    /// Reads every row and adds it up, all in one moment, beside whatever the writer does. Also holds the indexes against
-    /// their tables, since a token that is missing from one would escape revocation.
+    /// Sums all rows of one consistent state, concurrently with the writer. Also checks the indexes against their
+    /// tables, since a token that is missing from one would escape revocation.
     ///
     /// # Errors
-    /// As all look-ups, and [`StoreError::Corrupt`] for an index that does not match. Rows that do not add up are no error here; see [`Verification`].
+    /// The database fails, or [`StoreError::Corrupt`] if an index does not match. A wrong sum is not an error; see
+    /// [`Verification`].
     pub fn verify(&self) -> Result<Verification, StoreError> {
         self.look(|connection, view| {
             let (mut found, mut rows) = (StateSum::default(), 0);
@@ -400,7 +402,7 @@ impl Held {
         Ok(Self { connection: connect::open(place.file(), Role::Reader, store.options())?, pinned: None, place })
     }
 
-    /// Gives the last entry of which the database alone has something.
+    /// Pins the latest view, and returns the index of the last entry that is only in the database.
     fn pin(&mut self) -> Result<Option<u64>, StoreError> {
         let view = self.place.memtable().view();
         if let Some(pinned) = &mut self.pinned
@@ -413,7 +415,7 @@ impl Held {
         self.unpin()?;
         let mut before = None;
         loop {
-            // WHY: in this order. What the view lacks was in the database before the view was made.
+            // Take the view first: everything that it lacks was in the database before it was published.
             let view = self.place.memtable().view();
             lookup::transaction(&self.connection, lookup::BEGIN)?;
             let index = lookup::index(&self.connection);
@@ -425,7 +427,7 @@ impl Held {
                 return Ok(beneath);
             }
             lookup::transaction(&self.connection, lookup::COMMIT)?;
-            // The state went on in between, and the next view has what the database has; or this is not its database.
+            // Either a flush happened in between and the next view will match, or this is a different database.
             if index? <= view.index() || before == Some(view.index()) {
                 let what = "the database is not the one that this server wrote: were its files exchanged?";
                 return Err(StoreError::corrupt("applied", &[], what));
@@ -446,7 +448,7 @@ fn version(connection: &Connection, view: &View, id: u64) -> Result<Option<Versi
     }
 }
 
-/// The rows of a page, by key, with what changed lately in the same range.
+/// Merges a page of rows with the memtable's entries for the same range, in key order.
 fn laid_over(page: Vec<Row>, latest: BTreeMap<Vec<u8>, Latest<Kept>>) -> Vec<Row> {
     if latest.is_empty() {
         return page;
@@ -461,7 +463,7 @@ fn laid_over(page: Vec<Row>, latest: BTreeMap<Vec<u8>, Latest<Kept>>) -> Vec<Row
     found.into_values().collect()
 }
 
-/// The smallest key of a range: `prefix` itself, or what comes right after `after`.
+/// Returns the smallest key of a range: `prefix` itself, or the successor of `after`.
 fn first(prefix: &[u8], after: Option<&[u8]>) -> Vec<u8> {
     match after {
         Some(after) if after >= prefix => [after, &[0]].concat(),

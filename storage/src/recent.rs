@@ -1,24 +1,25 @@
-//! Rows that a reader found in the database and was asked for again.
+//! A reader's cache of secrets that it read from the database more than once.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
 use keyward_model::{Row, VersionBlob};
 
-/// Bytes of rows and blobs of one reader; once more as many may be left of those before.
+/// Maximum size of the young generation. The old generation may be as large again.
 const BYTES_MAX: usize = 1 << 20;
-/// Bytes of one of them, at most: it shall not take the place of all others.
+/// Maximum size of one entry, so that it cannot evict all others.
 const ONE_BYTES_MAX: usize = BYTES_MAX / 16;
-/// Keys that are remembered until they are asked for again.
+/// Number of key hashes that are tracked to detect a second read.
 const SEEN: usize = 4096;
 
-/// A row with the blob that it names.
+/// A row with the blob that it refers to.
 pub(crate) type Found = (Row, Option<VersionBlob>);
 
-/// What was asked for lately, more than once: who walks through everything leaves nothing here. WHY: SQLite takes ten times
-/// as long, and most reads are of a few secrets.
+/// A cache that admits a key on its second read, so that a scan does not fill it. SQLite takes ten times as long, and
+/// most reads are of a few secrets.
 ///
-/// All of it is as the database had it up to one entry, and holds for as long as what came later is looked for elsewhere first.
+/// The entries reflect the database as of one log index. They are valid as long as the memtable has all later changes
+/// and is consulted first.
 #[derive(Debug)]
 pub(crate) struct Recent {
     upto: Option<u64>,
@@ -37,7 +38,7 @@ impl Default for Recent {
 }
 
 impl Recent {
-    /// From here on the database alone has everything up to the entry `upto`: what was found before may be of the past.
+    /// Clears the cache if `upto`, the last entry that is only in the database, has changed: the entries may be stale.
     pub(crate) fn hold(&mut self, upto: Option<u64>) {
         if self.upto != upto {
             self.upto = upto;
@@ -47,16 +48,16 @@ impl Recent {
         }
     }
 
-    /// What was found under `key`.
+    /// Returns the cached entry for `key`.
     pub(crate) fn get(&mut self, key: &[u8]) -> Option<&Found> {
         if let Some((key, found)) = self.old.remove_entry(key) {
             self.put(key, found);
         }
-        // Taking it over may have made all of the young ones old.
+        // The promotion may have turned the young generation into the old one.
         self.young.get(key).or_else(|| self.old.get(key))
     }
 
-    /// Takes note of what was found under `key`, and keeps it if that is not the first time.
+    /// Records a read of `key`, and caches the entry if this is not the first.
     pub(crate) fn note(&mut self, key: &[u8], found: &Found) {
         let hash = self.hasher.hash_one(key);
         let slot = usize::try_from(hash % SEEN as u64).ok().and_then(|at| self.seen.get_mut(at));
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_again_is_kept_and_no_more() {
+    fn caches_only_repeated_reads_within_limit() {
         let mut recent = Recent::default();
         recent.note(b"once", &found(1));
         assert_eq!(recent.get(b"once"), None);
@@ -101,7 +102,7 @@ mod tests {
             recent.note(&key.to_be_bytes(), &found(2));
             recent.get(b"once");
         }
-        assert_eq!(recent.get(b"once"), Some(&found(1)), "it is asked for all the time");
+        assert_eq!(recent.get(b"once"), Some(&found(1)), "a frequently read entry stays cached");
         assert!((recent.young.len() + recent.old.len()) * 1000 < 2 * BYTES_MAX);
         for _ in 0..3 {
             let (row, _) = found(3);
@@ -109,6 +110,6 @@ mod tests {
         }
         assert!(recent.get(b"large").is_none() && recent.get(b"once").is_some());
         recent.hold(Some(7));
-        assert_eq!(recent.get(b"once"), None, "the database went on alone");
+        assert_eq!(recent.get(b"once"), None, "a new base index clears the cache");
     }
 }

@@ -1,12 +1,12 @@
-//! Erased bytes that SQLite left behind: found in what was written, and overwritten.
+//! Finds and overwrites erased data that SQLite leaves in its pages.
 //!
-//! `secure_delete` overwrites a cell where it lies when it is deleted. But when SQLite splits or joins pages it copies cells
-//! to where they go, and leaves the old copies in the middle of the page, between the list of cells and the first of them. A
-//! secret that is destroyed later would stay there, until the page happens to need the space.
+//! `secure_delete` overwrites a cell when it is deleted. But when SQLite splits or merges pages, it leaves old copies
+//! of cells in the unallocated region between the cell pointer array and the cell content. A secret that is destroyed
+//! later would stay there until the space is reused.
 //!
-//! So every page that goes into the write-ahead log is looked at, before a checkpoint takes it on, and the file as a whole once
-//! after it was opened: an older keyward wrote it, or a crash came in between. What lies in the middle is overwritten as any
-//! other change is made, in a transaction, so no crash can tear a page.
+//! So every page in the write-ahead log is inspected before a checkpoint copies it. The whole file is inspected once
+//! after it is opened, since an older version may have written it or a crash intervened. Pages are overwritten in an
+//! ordinary transaction, so a crash cannot tear one.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,27 +18,27 @@ use rusqlite::{Connection, OptionalExtension};
 
 use crate::StoreError;
 
-/// Bytes of a page.
+/// The page size.
 pub(crate) const PAGE_BYTES: usize = 4096;
-/// The write-ahead log begins with so many bytes, of which [`SALT`] change each time that it begins anew.
+/// Size of the write-ahead log's header. Its [`SALT`] changes whenever the log restarts.
 const HEADER_BYTES: u64 = 32;
 const SALT: Range<usize> = 16..24;
-/// Before each page in it.
+/// Size of the frame header before each page in the log.
 const FRAME_BYTES: usize = 24;
-/// Pages that are read from it at once.
+/// Frames per read from the log.
 const FRAMES_AT_ONCE: u64 = 64;
-/// Pages of the file that one [`Scrub::sweep`] looks at: 1 MiB, so that nobody waits for long.
+/// Pages per [`Scrub::sweep`]: 1 MiB, so that writes are not blocked for long.
 const SWEPT_PAGES: u32 = 256;
-/// With fewer pages the kind of each shows in its first byte: what is not a node of a tree begins with a page's number.
+/// Below this page count, the first byte identifies a b-tree page, since all other pages begin with a page number.
 const PAGES_MAX: u32 = 1 << 25;
 
-/// What was looked at, and what has to be overwritten.
+/// The progress of the scans, and the pages that need overwriting.
 #[derive(Debug)]
 pub(crate) struct Scrub {
     /// The salt of the write-ahead log, and how many of its frames were read.
     read: ([u8; 8], u64),
     soiled: BTreeSet<u32>,
-    /// The next page of the file to look at; `None` when all were.
+    /// The next page of the file to scan; `None` when the sweep is complete.
     next: Option<u32>,
 }
 
@@ -48,10 +48,10 @@ impl Scrub {
         Self { read: ([0; 8], 0), soiled: BTreeSet::new(), next: Some(1) }
     }
 
-    /// Looks at what was written to the write-ahead log since the last time; it has `frames` now.
+    /// Scans the frames added to the write-ahead log since the last call. The log now has `frames` frames.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The log cannot be read.
     pub(crate) fn look(&mut self, wal: &File, frames: u64) -> io::Result<()> {
         if frames == 0 {
             return Ok(());
@@ -82,21 +82,21 @@ impl Scrub {
         Ok(())
     }
 
-    /// Whether all of the file was looked at since it was opened.
+    /// Whether the whole file has been scanned since it was opened.
     pub(crate) fn is_swept(&self) -> bool {
         self.next.is_none()
     }
 
-    /// Looks at some more pages of the file, and passes over those that cannot be read.
+    /// Scans the next pages of the file, skipping unreadable ones.
     ///
     /// # Errors
-    /// SQLite does not answer.
+    /// SQLite fails.
     pub(crate) fn sweep(&mut self, writer: &Connection) -> Result<(), StoreError> {
         let Some(first) = self.next else { return Ok(()) };
         let count = page_count(writer)?;
         let end = first.saturating_add(SWEPT_PAGES).min(count.saturating_add(1));
         for number in first..end {
-            // WHY: no reason to stop a node. Nobody may ever need this page, and whoever does is told.
+            // An unreadable page is no reason to stop the node. It may never be needed, and a read that needs it fails.
             let page = read(writer, number).unwrap_or_default();
             if page.and_then(|page| middle(&page).map(|middle| is_soiled(&page[middle]))) == Some(true) {
                 self.soiled.insert(number);
@@ -106,16 +106,16 @@ impl Scrub {
         Ok(())
     }
 
-    /// Overwrites what was found, in one transaction.
+    /// Overwrites the residue that was found, in one transaction.
     ///
     /// # Errors
-    /// What SQLite met. On a full disk it is found again the next time.
+    /// SQLite fails. After a full disk, the next call retries the same pages.
     pub(crate) fn clean(&mut self, writer: &Connection) -> Result<(), StoreError> {
         if self.soiled.is_empty() {
             return Ok(());
         }
         run(writer, BEGIN)?;
-        // With more pages one that holds nothing but a part of a value might be taken for a node.
+        // In a larger file, an overflow page could be mistaken for a b-tree page.
         let known = page_count(writer)? < PAGES_MAX;
         for number in self.soiled.iter().filter(|_| known) {
             let Some(mut page) = read(writer, *number)? else { continue };
@@ -131,7 +131,7 @@ impl Scrub {
     }
 }
 
-/// The unused middle of a page that is a node of a tree: nothing that the page names lies there.
+/// Returns the unallocated region of a b-tree page, which no cell pointer refers to.
 fn middle(page: &[u8]) -> Option<Range<usize>> {
     let number = |at: usize| Some(usize::from(u16::from_be_bytes([*page.get(at)?, *page.get(at + 1)?])));
     let head = match page.first()? {
@@ -145,7 +145,7 @@ fn middle(page: &[u8]) -> Option<Range<usize>> {
     (start <= end && end <= page.len() && (0..cells).all(is_beyond)).then_some(start..end)
 }
 
-/// Whether the middle of a page holds more than places of cells that were there once. Those are below the size of a page.
+/// Whether an unallocated region holds anything but stale cell pointers, which are smaller than the page size.
 fn is_soiled(middle: &[u8]) -> bool {
     middle.chunks_exact(2).any(|pair| usize::from(pair[0]) >= PAGE_BYTES >> 8)
 }
@@ -165,7 +165,7 @@ fn run(connection: &Connection, text: &str) -> Result<(), StoreError> {
 }
 
 fn failed(error: &rusqlite::Error) -> StoreError {
-    StoreError::doing("overwriting what was erased", error)
+    StoreError::doing("overwriting erased data", error)
 }
 
 const BEGIN: &str = "-- storage::scrub::begin\nBEGIN IMMEDIATE";

@@ -1,4 +1,5 @@
-//! A whole state as one file: made beside the running writer, and put in place of a node's own.
+//! Snapshots: the whole state as one file, created concurrently with the writer and installed in place of a node's
+//! state.
 
 use std::fs::{File, OpenOptions, remove_file, rename};
 use std::io;
@@ -18,18 +19,18 @@ use crate::store::{Place, sync_directory};
 use crate::{Options, Position, Store, StoreError, lookup, migrate};
 
 impl Store {
-    /// Writes the state as of now into the new file `file`, compact and without a trace of what was erased, and makes it
-    /// durable. Says what it holds: the position in it is the snapshot's. Readers and the writer go on meanwhile, but the
-    /// write-ahead log grows until it is done.
+    /// Writes the current state durably to the new file `file`, compacted and without erased data. Returns the
+    /// snapshot's metadata, including its position. Readers and the writer continue meanwhile, but the write-ahead log
+    /// grows until the call returns.
     ///
     /// # Errors
-    /// What SQLite or the operating system met, also if `file` is there already; a partial file is taken away.
+    /// `file` exists, or SQLite or the operating system fails. A partial file is removed.
     pub fn snapshot_into(&self, file: &Path) -> Result<Meta, StoreError> {
         self.settle()?;
         let made = new_file(file)?;
         let written = self.write_snapshot(file, &made);
         if written.is_err() {
-            // The first error is the one to tell.
+            // Report the first error.
             drop(remove_file(file));
         }
         written
@@ -51,12 +52,12 @@ impl Store {
         lookup::meta(&connect::open(file, Role::Reader, self.options())?)
     }
 
-    /// Puts the snapshot in `snapshot` in the place of the state. The file must have passed [`examine`] and lie in the
-    /// store's folder, from where it is taken. Whenever the power fails, one of the two states counts, whole. Readers see the
-    /// new one from their next look-up on; who has the old one pinned keeps it until then. No writer may be there.
+    /// Replaces the state with `snapshot`, which must have passed [`examine`] and be in the store's directory. The file
+    /// is moved. The switch is atomic across a power failure. Readers see the new state from their next lookup on,
+    /// unless they have the old one pinned. No writer may exist.
     ///
     /// # Errors
-    /// [`StoreError::WriterTaken`], else as [`Store::open`]; before the new state counts, the old one is untouched.
+    /// [`StoreError::WriterTaken`], else as [`Store::open`]. The old state is untouched until the switch.
     pub fn install(&self, snapshot: &Path) -> Result<(), StoreError> {
         let _seat = self.take_seat()?;
         let directory = self.directory();
@@ -64,7 +65,7 @@ impl Store {
         let next = self.place().current().next(held.applied);
         let file = next.file(directory);
         File::open(snapshot).and_then(|opened| opened.sync_all()).map_err(|e| StoreError::flush(snapshot, &e))?;
-        // WHY: what an install that was cut off left beside its file would be taken for this one's.
+        // Auxiliary files of an interrupted installation would be attributed to this database.
         discard_state(&file)?;
         rename(snapshot, &file).map_err(|e| StoreError::file("renaming", snapshot, &e))?;
         let place = Place::open(directory, next, self.options())?;
@@ -74,8 +75,8 @@ impl Store {
     }
 }
 
-/// Runs `write`, which fills `file`, and meanwhile flushes what is there again and again. WHY: left to itself the system
-/// collects gigabytes and then writes them all at once, and each flush of the Raft log stands behind them.
+/// Runs `write`, which fills `file`, and syncs the file periodically meanwhile. Otherwise the kernel buffers gigabytes
+/// and writes them at once, which delays every sync of the Raft log.
 fn flushing<T>(file: &File, write: impl FnOnce() -> T) -> (T, io::Result<()>) {
     thread::scope(|scope| {
         let (over, is_over) = mpsc::channel::<()>();
@@ -87,28 +88,28 @@ fn flushing<T>(file: &File, write: impl FnOnce() -> T) -> (T, io::Result<()>) {
         });
         let written = write();
         drop(over);
-        // Without a thread it is only slower for others.
+        // If the thread could not start, the only effect is that other writes are slower.
         let flushed = flusher.map_or(Ok(()), |flusher| {
-            flusher.join().unwrap_or_else(|_| Err(io::Error::other("the thread that flushes ended")))
+            flusher.join().unwrap_or_else(|_| Err(io::Error::other("the sync thread panicked")))
         });
         (written, flushed)
     })
 }
 
-/// What a snapshot holds.
+/// The metadata of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Snapshot {
-    /// How far it is, and what it adds up to.
+    /// The applied position and the state sum.
     pub meta: Meta,
-    /// The membership in it, and where that stood in the log.
+    /// The membership and its log position.
     pub membership: Option<(Position, Vec<u8>)>,
 }
 
-/// Looks whether `file` is a sound state, of a schema that this keyward knows, whose rows add up to what it says. Reads all
-/// of it.
+/// Checks that `file` is an intact state with a supported schema, whose rows match the stored sum. Reads the whole
+/// file.
 ///
 /// # Errors
-/// It is not, or cannot be read.
+/// A check fails, or the file cannot be read.
 pub fn examine(file: &Path, options: &Options) -> Result<Snapshot, StoreError> {
     connect::check_header(file)?;
     let connection = connect::open(file, Role::Reader, options)?;
@@ -139,10 +140,10 @@ pub(crate) fn new_file(path: &Path) -> Result<File, StoreError> {
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .map_err(|e| StoreError::file("making", path, &e))
+        .map_err(|e| StoreError::file("creating", path, &e))
 }
 
-/// Between two flushes of a snapshot that is being written: a few MiB on a fast disk.
+/// Interval between syncs of a snapshot in progress: a few MiB on a fast disk.
 const FLUSH_EVERY: Duration = Duration::from_millis(10);
 
 const SNAPSHOT: &str = "-- storage::snapshot::into\nVACUUM INTO ?1";

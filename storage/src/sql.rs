@@ -6,7 +6,7 @@ use keyward_model::Table;
 pub(crate) struct PerTable(pub(crate) [&'static str; Table::ALL.len()]);
 
 impl PerTable {
-    /// The text for `table`.
+    /// Returns the statement for `table`.
     pub(crate) const fn of(&self, table: Table) -> &'static str {
         self.0[table as usize - 1]
     }
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_text_names_its_table() {
+    fn statements_are_in_table_order() {
         const NAMES: PerTable = per_table!("", "");
         for table in Table::ALL {
             assert_eq!(NAMES.of(table), table.name());

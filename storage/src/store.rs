@@ -1,4 +1,4 @@
-//! The state of a node: its file, opened, locked and brought up to date, with what is not in there yet.
+//! A node's state: the locked and migrated database, and its memtable.
 
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -12,11 +12,11 @@ use crate::current::{Current, discard_state};
 use crate::memtable::Memtable;
 use crate::{Checkpoint, Kind, Position, Reader, StoreError, Writer, migrate};
 
-/// The state database of one node, in its directory. Clones are handles of the same one.
+/// The state database of one node, in its directory. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Store(Arc<Shared>);
 
-/// How much memory the database may use.
+/// Memory and size limits of the database.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Page cache of the writer, in KiB.
@@ -26,7 +26,7 @@ pub struct Options {
     /// How much of the file each reader maps into memory, in bytes; 0 reads through the operating system's page cache.
     /// A mapped page counts as memory of the process, and an I/O error on it ends the process.
     pub reader_mmap_bytes: u64,
-    /// Size of the write-ahead log, in bytes, above which the writer itself moves it into the database.
+    /// Size of the write-ahead log, in bytes, above which a flush also checkpoints it.
     pub wal_bytes_max: u64,
 }
 
@@ -34,7 +34,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             writer_cache_kib: 16 * 1024,
-            // The inner pages of a million secrets: a look-up reads the disk for leaves only.
+            // Fits the interior pages of a million secrets, so that a lookup reads only leaves from disk.
             reader_cache_kib: 12 * 1024,
             reader_mmap_bytes: 0,
             wal_bytes_max: 64 * 1024 * 1024,
@@ -45,27 +45,28 @@ impl Default for Options {
 #[derive(Debug)]
 struct Shared {
     directory: PathBuf,
-    /// The state that counts.
+    /// The current generation.
     place: Mutex<Arc<Place>>,
     options: Options,
     writer_taken: AtomicBool,
-    /// Held as long as any handle lives: the process that has it is the only one that writes.
+    /// Held while any handle exists, so that only this process writes.
     _lock: File,
 }
 
-/// Where one state is. When another one took its place, its files go with the last that holds it.
+/// One database file with its memtable. Installing a snapshot starts a new generation; the files of the old one are
+/// removed when its last reference is dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     file: PathBuf,
     current: Current,
     memtable: Memtable,
-    /// `None` when another state took its place.
+    /// `None` once this generation is replaced.
     base: Mutex<Option<Base>>,
     replaced: AtomicBool,
 }
 
 impl Place {
-    /// Readies the database that `current` names in `directory`.
+    /// Opens and migrates the database that `current` refers to in `directory`.
     pub(crate) fn open(directory: &Path, current: Current, options: &Options) -> Result<Self, StoreError> {
         let file = current.file(directory);
         private(&file)?;
@@ -84,17 +85,17 @@ impl Place {
         &self.file
     }
 
-    /// Which one it is.
+    /// Returns the pointer that identifies this generation.
     pub(crate) fn current(&self) -> &Current {
         &self.current
     }
 
-    /// Whether no other state took its place.
+    /// Whether this generation has not been replaced.
     pub(crate) fn counts(&self) -> bool {
         !self.replaced.load(Ordering::Acquire)
     }
 
-    /// What is not in the file yet.
+    /// Returns the memtable.
     pub(crate) fn memtable(&self) -> &Memtable {
         &self.memtable
     }
@@ -107,7 +108,7 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         if !self.counts() {
-            // What stays is taken away at the next start.
+            // Any leftovers are removed at the next start.
             drop(discard_state(&self.file));
         }
     }
@@ -117,31 +118,31 @@ impl Store {
     /// The database's file name in its directory, before a snapshot was installed.
     pub const FILE: &'static str = "state.db";
 
-    /// Bytes of the database file: as many as a snapshot takes, or more.
+    /// Returns the size of the database file, an upper bound for the size of a snapshot.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// The file's metadata cannot be read.
     pub fn file_bytes(&self) -> Result<u64, StoreError> {
         let place = self.place();
         let told = std::fs::metadata(place.file());
-        told.map(|told| told.len()).map_err(|e| StoreError::file("looking at", place.file(), &e))
+        told.map(|told| told.len()).map_err(|e| StoreError::file("reading the metadata of", place.file(), &e))
     }
 
-    /// Bytes that the write-ahead log takes on the disk. Waits for no lock.
+    /// Returns the size of the write-ahead log on disk, without waiting for the database.
     pub fn wal_bytes(&self) -> u64 {
         std::fs::metadata(beside(self.place().file(), "-wal")).map_or(0, |found| found.len())
     }
 
-    /// Opens the database in `directory`, making both if they are not there, and brings its schema up to date.
+    /// Opens the database in `directory`, creating both if necessary, and migrates its schema.
     ///
     /// # Errors
-    /// [`StoreError`]: in use, foreign, from a newer version, damaged, or failing.
+    /// The database is in use, foreign, from a newer version or corrupt, or I/O fails.
     pub fn open(directory: &Path, options: &Options) -> Result<Self, StoreError> {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(directory)
-            .map_err(|e| StoreError::file("making", directory, &e))?;
+            .map_err(|e| StoreError::file("creating", directory, &e))?;
         let lock = lock(&directory.join(Self::FILE))?;
         let current = Current::read(directory)?;
         current.clean(directory)?;
@@ -150,16 +151,16 @@ impl Store {
         Ok(Self(Arc::new(Shared { directory, place, options, writer_taken, _lock: lock })))
     }
 
-    /// The writer. There is one at a time.
+    /// Returns the writer. Only one can exist at a time.
     ///
     /// # Errors
-    /// [`StoreError::WriterTaken`] while another lives; else what opening a connection gives.
+    /// [`StoreError::WriterTaken`] while another exists, or the connection cannot be opened.
     pub fn writer(&self) -> Result<Writer, StoreError> {
         let seat = self.take_seat()?;
         Ok(Writer::new(connect::open(seat.place.file(), Role::Reader, self.options())?, seat))
     }
 
-    /// The right to be the writer, if nobody has it.
+    /// Takes the exclusive right to write, if it is free.
     pub(crate) fn take_seat(&self) -> Result<WriterSeat, StoreError> {
         if self.0.writer_taken.swap(true, Ordering::SeqCst) {
             return Err(StoreError::WriterTaken);
@@ -167,66 +168,68 @@ impl Store {
         Ok(WriterSeat { store: self.clone(), place: self.place() })
     }
 
-    /// A reader with a connection of its own: one per thread.
+    /// Returns a reader with its own connection; use one per thread.
     ///
     /// # Errors
-    /// What opening a connection gives.
+    /// The connection cannot be opened.
     pub fn reader(&self) -> Result<Reader, StoreError> {
         Reader::open(self.clone())
     }
 
-    /// Writes everything that was applied before this call into the database, for a background thread: nobody waits for it.
+    /// Writes everything applied before this call to the database. Meant for a background thread; no request waits for
+    /// it.
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`]: what waits stays where it is, and can be written when there is space. Any other: stop the node.
+    /// After [`StoreError::DiskFull`] the changes stay in the memtable, and the call can be retried. After any other
+    /// error the node must stop.
     pub fn settle(&self) -> Result<(), StoreError> {
         self.with_base((), Base::settle)
     }
 
-    /// Pages of the database that the next [`Store::settle`] writes, near enough.
+    /// Estimates the pages that the next [`Store::flush`] writes.
     pub fn waiting_pages(&self) -> usize {
         self.place().memtable.pages()
     }
 
-    /// Lets go of what is kept in memory although the database has it: nobody asked for it lately.
+    /// Frees the part of the memtable that is already in the database.
     ///
     /// # Errors
-    /// [`StoreError::Broken`]: the writer failed.
+    /// [`StoreError::Broken`] if the writer failed.
     pub fn forget(&self) -> Result<(), StoreError> {
         self.with_base((), Base::forget)
     }
 
-    /// Moves the database's write-ahead log into it. Each time costs two flushes of the disk: better few large ones than many
-    /// small ones.
+    /// Checkpoints the write-ahead log. Each call costs two disk syncs, so prefer few large checkpoints.
     ///
     /// # Errors
-    /// What SQLite met: stop the node. A full disk is none: nothing, or not all, was moved.
+    /// SQLite fails, and the node must stop. A full disk is not an error: the checkpoint is then incomplete.
     pub fn checkpoint(&self, kind: Kind) -> Result<Checkpoint, StoreError> {
         self.with_base(Checkpoint::NONE, |base, _| base.checkpoint(kind))
     }
 
-    /// Looks through a piece of the database file for what was erased before it was opened and is still readable, and overwrites
-    /// it. True when all of the file was looked at; until then, call it again.
+    /// Scans the next part of the database file for data that was erased before it was opened, and overwrites it. Call
+    /// it until it returns true, which means that the whole file has been scanned.
     ///
     /// # Errors
-    /// What SQLite met: stop the node. A full disk is none.
+    /// SQLite fails, and the node must stop. A full disk is not an error.
     pub fn sweep(&self) -> Result<bool, StoreError> {
         self.with_base(true, |base, _| base.sweep())
     }
 
-    /// Says how the write-ahead log stands and moves nothing. Cheap: nothing is locked, nothing is read from the disk.
+    /// Returns the status of the write-ahead log without checkpointing. Takes no SQLite lock and reads nothing from
+    /// disk.
     ///
     /// # Errors
-    /// What SQLite met: stop the node.
+    /// SQLite fails, and the node must stop.
     pub fn wal(&self) -> Result<Checkpoint, StoreError> {
         self.with_base(Checkpoint::NONE, |base, _| base.look())
     }
 
-    /// Makes what was applied so far durable and says how far that is. After it returns, the state up to that position
-    /// survives a power loss, so the log may be purged up to there. On a full disk that is less than was applied.
+    /// Makes the applied state durable and returns its position. The state up to there survives a power loss, so the
+    /// log may be purged up to there. On a full disk the position is lower than the applied one.
     ///
     /// # Errors
-    /// What the disk met: stop the node, since nobody knows what is on the disk.
+    /// The disk fails. Its content is then unknown, and the node must stop.
     pub fn make_durable(&self) -> Result<Option<Position>, StoreError> {
         self.with_base(None, |base, memtable| match base.settle(memtable) {
             Ok(()) | Err(StoreError::DiskFull) => base.make_durable(),
@@ -234,8 +237,7 @@ impl Store {
         })
     }
 
-    /// Works on the database of the state that counts; another thread may be installing the next one, and then there is
-    /// `nothing` to do.
+    /// Runs `work` on the current database. Returns `fallback` if another thread has just replaced it with a snapshot.
     fn with_base<T>(
         &self,
         nothing: T,
@@ -246,22 +248,22 @@ impl Store {
         base.as_mut().map_or(Ok(nothing), |base| work(base, &place.memtable))
     }
 
-    /// If this state came as a snapshot: the last entry that it held then.
+    /// Returns the snapshot's last log index at installation, if this state came from a snapshot.
     pub fn installed(&self) -> Option<u64> {
         self.place().current.installed()
     }
 
-    /// The folder.
+    /// Returns the store's directory.
     pub fn directory(&self) -> &Path {
         &self.0.directory
     }
 
-    /// The state that counts.
+    /// Returns the current generation.
     pub(crate) fn place(&self) -> Arc<Place> {
         Arc::clone(&self.0.place.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Puts `place` in the place of the state that counts.
+    /// Makes `generation` the current one.
     pub(crate) fn replace(&self, place: Place) {
         let mut counting = self.0.place.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut *counting, Arc::new(place));
@@ -275,7 +277,7 @@ impl Store {
     }
 }
 
-/// The right to be the writer; given back when dropped.
+/// The exclusive right to write, released on drop.
 #[derive(Debug)]
 pub(crate) struct WriterSeat {
     pub(crate) store: Store,
@@ -288,16 +290,16 @@ impl Drop for WriterSeat {
     }
 }
 
-/// `path` with `ending` added to its name.
+/// Appends `suffix` to the file name of `path`.
 pub(crate) fn beside(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(ending);
     name.into()
 }
 
-/// Takes the lock beside the database; the operating system lets go of it when the process ends, however it ends.
+/// Locks the database's lock file. The operating system releases the lock when the process ends, even after a crash.
 pub(crate) fn lock(file: &Path) -> Result<File, StoreError> {
-    // WHY: not on the database itself. SQLite locks that one, and closing any other handle of it would drop those locks.
+    // Do not lock the database itself: SQLite does, and closing any other handle to it would drop SQLite's locks.
     let path = beside(file, ".lock");
     let lock = private(&path)?;
     match lock.try_lock() {
@@ -307,7 +309,7 @@ pub(crate) fn lock(file: &Path) -> Result<File, StoreError> {
     }
 }
 
-/// Opens `path` for writing, readable by its owner alone if it is new.
+/// Opens `path` for writing. A new file is accessible only to its owner.
 pub(crate) fn private(path: &Path) -> Result<File, StoreError> {
     OpenOptions::new()
         .read(true)
@@ -319,7 +321,7 @@ pub(crate) fn private(path: &Path) -> Result<File, StoreError> {
         .map_err(|e| StoreError::file("opening", path, &e))
 }
 
-/// Makes the names in `directory` durable.
+/// Syncs `directory`, which makes its entries durable.
 pub(crate) fn sync_directory(directory: &Path) -> Result<(), StoreError> {
     let opened = File::open(directory).map_err(|e| StoreError::file("opening", directory, &e))?;
     opened.sync_all().map_err(|e| StoreError::flush(directory, &e))

@@ -1,4 +1,4 @@
-//! The one that changes the state.
+//! Applies log entries to the state.
 
 use keyward_model::{Outcome, StateSum};
 use rusqlite::Connection;
@@ -8,15 +8,15 @@ use crate::plan::{self, Past};
 use crate::store::WriterSeat;
 use crate::{Content, Entry, Position, StoreError, lookup};
 
-/// Bytes that may wait for the database before the writer itself puts them there.
+/// Size of unflushed changes above which the writer flushes them itself.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// Applies log entries to the state: keyless, and with the same result on every node.
+/// Applies log entries to the state, deterministically and without any key.
 ///
-/// After any error of [`Writer::apply`] but [`StoreError::DiskFull`] it refuses all further work.
+/// After any error of [`Writer::apply`] but [`StoreError::DiskFull`] it rejects all further work.
 #[derive(Debug)]
 pub struct Writer {
-    /// Looks up what did not change lately.
+    /// Reads the rows that are not in the memtable.
     connection: Connection,
     broken: bool,
     seat: WriterSeat,
@@ -27,17 +27,17 @@ impl Writer {
         Self { connection, broken: false, seat }
     }
 
-    /// Applies `entries` as one step and says what became of each command of each entry, in order.
+    /// Applies `entries` atomically and returns the outcome of each command of each entry, in order.
     ///
-    /// A command that was not decided on the state as it is now, or whose revisions do not fit, is [`Outcome::Stale`]: it
-    /// leaves nothing, the others go on. The position of the last entry, the sum, its signature and the newest moment are part
-    /// of the step. The changes are visible to readers afterwards; they are in the database after [`crate::Store::settle`],
-    /// and durable after [`crate::Store::make_durable`].
+    /// A command that was prepared for another state, or whose revisions do not match, is [`Outcome::Stale`]: it has no
+    /// effect, and the others proceed. The applied position, the sum, its signature and the latest timestamp are
+    /// updated in the same step. The changes are then visible to readers; they are in the database after
+    /// [`crate::Store::flush`], and durable after [`crate::Store::make_durable`].
     ///
     /// # Errors
-    /// [`StoreError::DiskFull`], when too much waits for the database: everything is as it was before, and the same entries
-    /// can be applied again when there is space. [`StoreError::OutOfOrder`] if an entry does not follow the one before, else
-    /// what SQLite met: nothing of the step is in place then either, and the writer is of no more use.
+    /// [`StoreError::DiskFull`] if the memtable is full and cannot be flushed: nothing changed, and the same entries
+    /// can be retried. [`StoreError::OutOfOrder`] if an entry does not follow the previous one, or an error of SQLite:
+    /// nothing changed either, but the writer is unusable.
     pub fn apply(&mut self, entries: &[Entry<'_>]) -> Result<Vec<Vec<Outcome>>, StoreError> {
         if self.broken {
             return Err(StoreError::Broken);
@@ -48,12 +48,12 @@ impl Writer {
         if self.seat.place.memtable().bytes() > WAITING_BYTES_MAX {
             self.seat.store.settle()?;
         }
-        // Taken back only when all went well.
+        // Cleared only on success.
         self.broken = true;
         check_order(self.applied(), entries)?;
         let mut turn = self.seat.place.memtable().begin()?;
-        // One look at the database's locks for all look-ups. Nothing in the way of what a transaction writes meanwhile is
-        // asked for there: it is still in the view.
+        // One read transaction for all lookups. Rows that a concurrent flush writes are still in the view, so they are
+        // never read from the database.
         self.run(lookup::BEGIN)?;
         let outcomes =
             entries.iter().map(|entry| step(&mut turn, &self.connection, entry)).collect::<Result<_, _>>()?;
@@ -77,7 +77,7 @@ impl Writer {
         self.seat.place.memtable().view().standing.meta.sum
     }
 
-    /// The last applied membership and where it stood in the log.
+    /// Returns the last applied membership and its log position.
     pub fn membership(&self) -> Option<(Position, Vec<u8>)> {
         self.seat.place.memtable().view().standing.membership.as_deref().cloned()
     }
@@ -113,7 +113,7 @@ fn step(turn: &mut Turn<'_>, connection: &Connection, entry: &Entry<'_>) -> Resu
     Ok(outcomes)
 }
 
-/// Every entry follows the one before: the next number, and no earlier term.
+/// Checks that the indexes are consecutive and the terms do not decrease.
 fn check_order(applied: Option<Position>, entries: &[Entry<'_>]) -> Result<(), StoreError> {
     let mut applied = applied;
     for entry in entries {

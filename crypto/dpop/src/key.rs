@@ -1,4 +1,4 @@
-//! A client's key, and the proofs that it makes.
+//! A client's private key, which signs proofs.
 
 use aws_lc_rs::agreement::{ECDH_P256, PrivateKey};
 use aws_lc_rs::rand::SystemRandom;
@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::hashed;
 use crate::jwk::Jwk;
 
-/// Draws for a number that is a key. All but one in 2^32 are.
+/// Attempts to draw a valid private scalar. Each fails with a probability of 2^-32.
 const DRAWS: usize = 16;
 
 /// A private key on the curve P-256, for signatures by ES256.
@@ -20,21 +20,21 @@ const DRAWS: usize = 16;
 pub struct Key {
     pair: EcdsaKeyPair,
     number: Secret<[u8; 32]>,
-    /// The public key as a proof shows it.
+    /// The public key as JSON, for the header of a proof.
     shown: String,
     thumbprint: String,
 }
 
-/// The bytes are no key, or the library cannot use it.
+/// The bytes are not a valid key, or signing failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("this is no private key on the curve P-256")]
+#[error("not a valid P-256 private key")]
 pub struct KeyError;
 
 impl Key {
-    /// A fresh key.
+    /// Generates a key.
     ///
     /// # Errors
-    /// `entropy` gives nothing that could be one.
+    /// `entropy` yields no valid scalar.
     pub fn generate(entropy: &dyn Entropy) -> Result<Self, KeyError> {
         for _ in 0..DRAWS {
             let mut number = Secret::new([0; 32]);
@@ -46,10 +46,10 @@ impl Key {
         Err(KeyError)
     }
 
-    /// The key that was saved as these bytes: its number, in 32 octets.
+    /// Loads a key from its 32-byte private scalar.
     ///
     /// # Errors
-    /// They are none.
+    /// The bytes are not a valid scalar.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
         let number = Secret::new(<[u8; 32]>::try_from(bytes).map_err(|_| KeyError)?);
         let point = PrivateKey::from_private_key(&ECDH_P256, number.expose()).map_err(|_| KeyError)?;
@@ -58,28 +58,27 @@ impl Key {
         let signing = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let pair = EcdsaKeyPair::from_private_key_and_public_key(signing, number.expose(), point);
         let pair = pair.map_err(|_| KeyError)?;
-        // One octet for the form, then two numbers.
+        // An uncompressed point: one prefix byte, then x and y.
         let (x, y) = (point.get(1..33).ok_or(KeyError)?, point.get(33..65).ok_or(KeyError)?);
         let shown = Jwk::Ec { curve: "P-256".to_owned(), x: x.to_vec(), y: y.to_vec() }.canonical_json();
         Ok(Self { pair, number, thumbprint: hashed(&shown), shown })
     }
 
-    /// What [`Key::from_bytes`] takes.
+    /// Returns the private scalar, for [`Key::from_bytes`].
     pub fn to_bytes(&self) -> &Secret<[u8; 32]> {
         &self.number
     }
 
-    /// BASE64URL(SHA-256) of the public key (RFC 7638): what a credential is bound to.
+    /// Returns the thumbprint of the public key (RFC 7638), to which credentials are bound.
     pub fn thumbprint(&self) -> &str {
         &self.thumbprint
     }
 
-    /// The value of the `DPoP` field for one request: its method, where it is sent, and the access token that goes with it.
-    /// `nonce` is the newest that the server gave in `DPoP-Nonce`. Each request needs a proof of its own, also one that is sent
-    /// again.
+    /// Creates the `DPoP` header value for one request, given its method, URL and access token. `nonce` is the latest
+    /// `DPoP-Nonce` from the server. Every request needs a new proof, including a retry.
     ///
     /// # Errors
-    /// The library cannot sign.
+    /// Signing fails.
     pub fn prove(
         &self,
         method: &str,

@@ -1,10 +1,10 @@
-//! Proofs that the sender of a request holds a key (DPoP, RFC 9449): made by clients, checked by the server.
+//! Proof of possession of a key (DPoP, RFC 9449), for clients and the server.
 //!
-//! A client has a [`Key`] and sends a proof with each request ([`Key::prove`]); the server looks at it with [`verify`] and
-//! learns the key's thumbprint. Time and randomness are arguments. What a proof may be used for only once (its nonce and its
-//! id) is for the server to remember.
+//! A client holds a [`Key`] and sends a proof with each request ([`Key::prove`]). The server checks it with [`verify`],
+//! which returns the key's thumbprint. Time and randomness are arguments. Replay protection (tracking nonces and proof
+//! ids) is left to the server.
 //!
-//! Reading order: `proof` (the checks, in their order), `object` (JSON without doubles), `jwk` (public keys), [`Url`], [`Key`].
+//! [`Jwk`] parses public keys, for JWT logins too.
 
 mod proof;
 
@@ -27,7 +27,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-/// The signature algorithms that are accepted, as a challenge names them.
+/// The accepted signature algorithms, as listed in a `WWW-Authenticate` challenge.
 pub const ALGORITHMS: &str = "ES256 ES384 Ed25519 EdDSA PS256";
 
 /// BASE64URL(SHA-256(text)): the form of `ath` and of thumbprints.
@@ -35,7 +35,7 @@ fn hashed(text: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, text.as_bytes()))
 }
 
-/// Bytes in base64url without padding. There is one text for each: spare bits must be zero.
+/// Decodes unpadded base64url. Trailing bits must be zero, so each value has one encoding.
 fn decoded(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }

@@ -1,4 +1,4 @@
-//! JSON objects in which no name stands twice.
+//! JSON objects that reject duplicate member names.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,11 +7,11 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// An object by its members, whose values are read on demand.
+/// A JSON object whose values are parsed on demand.
 pub(crate) struct Object<'a>(BTreeMap<String, &'a RawValue>);
 
 impl<'a> Object<'a> {
-    /// Reads one object and nothing else.
+    /// Parses one object, without trailing data.
     pub(crate) fn read(text: &'a [u8]) -> Option<Self> {
         serde_json::from_slice(text).ok()
     }
@@ -21,12 +21,12 @@ impl<'a> Object<'a> {
         self.0.contains_key(name)
     }
 
-    /// A member as `T`; `None` if it is absent or something else.
+    /// Returns a member as `T`, or `None` if it is missing or has another type.
     pub(crate) fn get<T: Deserialize<'a>>(&self, name: &str) -> Option<T> {
         serde_json::from_str(self.0.get(name)?.get()).ok()
     }
 
-    /// A text.
+    /// Returns a string member.
     pub(crate) fn text(&self, name: &str) -> Option<String> {
         self.get(name)
     }
@@ -52,7 +52,7 @@ impl<'de> Visitor<'de> for Members {
         while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
             match members.entry(name) {
                 Entry::Vacant(place) => place.insert(value),
-                Entry::Occupied(_) => return Err(Error::custom("a name stands twice")),
+                Entry::Occupied(_) => return Err(Error::custom("duplicate member name")),
             };
         }
         Ok(Object(members))
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stand_once() {
+    fn rejects_duplicate_names() {
         let object = Object::read(br#"{"a":"x","b":1,"c":{"d":null}}"#).unwrap();
         assert_eq!((object.text("a").as_deref(), object.get::<i64>("b")), (Some("x"), Some(1)));
         assert_eq!((object.text("b"), object.text("z"), object.has("c")), (None, None, true));

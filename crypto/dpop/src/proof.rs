@@ -1,4 +1,4 @@
-//! What a proof says, and the checks that it has to pass, in their order (RFC 9449, section 4.3).
+//! Verification of a proof, in the order of RFC 9449, section 4.3.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use keyward_model::Timestamp;
@@ -8,67 +8,67 @@ use crate::public_key::{Algorithm, PublicKey};
 use crate::url::Url;
 use crate::{decoded, hashed};
 
-/// The longest proof.
+/// Maximum length of a proof.
 const BYTES_MAX: usize = 4096;
-/// Octets of a proof's id.
+/// Allowed lengths of `jti`.
 const ID_BYTES: std::ops::RangeInclusive<usize> = 8..=128;
-/// How far the moment in a proof may lie behind the server's clock, and ahead of it. The nonce says how old the proof can be at
-/// most; this only finds clocks that are wrong.
+/// How far `iat` may be behind and ahead of the server's clock. This only detects wrong clocks: the nonce limits the
+/// age of a proof.
 const PAST_S: i64 = 300;
 const FUTURE_S: i64 = 60;
 
-/// What a proof has to be for.
+/// The request that a proof must match.
 #[derive(Clone, Copy)]
 pub struct Expected<'a> {
     /// The request's method.
     pub method: &'a str,
-    /// Where the client sent the request.
+    /// The URL that the client sent the request to.
     pub url: &'a Url,
-    /// The access token that came with it.
+    /// The request's access token.
     pub token: &'a str,
-    /// The thumbprint of the key that the token is bound to, if it is.
+    /// The thumbprint of the key that the token is bound to, if any.
     pub jkt: Option<&'a str>,
 }
 
-/// What a proof proved: the sender holds the key with this thumbprint.
+/// A verified proof: the sender holds the key with this thumbprint.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proof {
     /// BASE64URL(SHA-256) of the public key (RFC 7638).
     pub jkt: String,
-    /// The proof's id, which its key may use once.
+    /// The proof's id, which must be unique per key.
     pub jti: String,
-    /// The nonce that the server gave. Whether it did, and when, is for the server to say.
+    /// The server's nonce. The caller must check that it is valid and recent.
     pub nonce: String,
-    /// The second in which the client made it, by its own clock.
+    /// The creation time by the client's clock, in Unix seconds.
     pub iat: i64,
 }
 
-/// The first check that a proof did not pass.
+/// The first check that a proof failed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Failure {
-    /// There is not exactly one, or it is over 4096 octets.
+    /// The request does not have exactly one proof, or the proof exceeds 4096 bytes.
     Field,
-    /// It is not three parts in base64url, the first two of them JSON objects without doubles.
+    /// The proof is not three base64url parts, the first two being JSON objects without duplicate names.
     Form,
-    /// Its type is not `dpop+jwt`.
+    /// `typ` is not `dpop+jwt`.
     Type,
-    /// It is signed by an algorithm that is not accepted, or wants something understood that is not.
+    /// The algorithm is not accepted, or the header requires an unsupported extension.
     Algorithm,
-    /// It has no public key that fits the algorithm, or a private one.
+    /// `jwk` is missing, does not match the algorithm, or is a private key.
     Key,
-    /// The signature is not the key's.
+    /// The signature is invalid.
     Signature,
-    /// A claim is missing or of another type, or the proof has ended or not begun.
+    /// A claim is missing or has the wrong type, or the proof is expired or not yet valid.
     Claims,
-    /// It is for another method.
+    /// `htm` does not match the request's method.
     Method,
-    /// It is for another address.
+    /// `htu` does not match the request's URL.
     Address,
-    /// It is for another access token.
+    /// `ath` does not match the access token.
     Token,
-    /// It has no nonce.
+    /// `nonce` is missing.
     NoNonce,
-    /// Its moment is too far from the server's clock.
+    /// `iat` is too far from the server's clock.
     Moment,
     /// The access token is bound to another key.
     OtherKey,
@@ -92,7 +92,7 @@ impl Failure {
         Self::OtherKey,
     ];
 
-    /// The name of the check, for those who run the server. A caller is not told it.
+    /// Returns the name of the check, for operators. It is not sent to the client.
     pub const fn step(self) -> &'static str {
         match self {
             Self::Field => "field",
@@ -112,12 +112,12 @@ impl Failure {
     }
 }
 
-/// Checks a proof: the value of the one `DPoP` field of a request. What is cheap comes before the signature.
+/// Verifies a proof: the value of a request's single `DPoP` header. The header is checked before the costly signature.
 ///
-/// A proof that passes may still be an old one: the caller looks at its nonce, and remembers `jkt` and `jti`.
+/// A valid proof may still be a replay: the caller must check its nonce and record `jkt` and `jti`.
 ///
 /// # Errors
-/// The first check that it does not pass.
+/// The first check that fails.
 pub fn verify(proof: &[u8], expected: &Expected<'_>, now: Timestamp) -> Result<Proof, Failure> {
     if proof.len() > BYTES_MAX {
         return Err(Failure::Field);
@@ -160,7 +160,7 @@ pub fn verify(proof: &[u8], expected: &Expected<'_>, now: Timestamp) -> Result<P
     Ok(Proof { jkt: key.thumbprint, jti: said.jti, nonce, iat: said.iat })
 }
 
-/// The claims of a proof, with their types.
+/// The typed claims of a proof.
 struct Claims {
     jti: String,
     htm: String,
@@ -173,7 +173,7 @@ struct Claims {
 impl Claims {
     fn read(claims: &Object<'_>, now: Timestamp) -> Option<Self> {
         let nonce = if claims.has("nonce") { Some(claims.text("nonce")?) } else { None };
-        // A moment with a fraction is one, too (RFC 7519, section 2).
+        // A NumericDate may have a fraction (RFC 7519, section 2).
         let at = |name| if claims.has(name) { claims.get::<f64>(name).map(Some) } else { Some(None) };
         let now_s = now.0 as f64 / 1e9;
         if at("exp")?.is_some_and(|end| end <= now_s) || at("nbf")?.is_some_and(|begin| begin > now_s) {
@@ -190,14 +190,14 @@ impl Claims {
     }
 }
 
-/// Without key, id and nonce: they are a caller's.
+/// Omits the key, id and nonce, which belong to the client.
 impl std::fmt::Debug for Proof {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Proof").field("iat", &self.iat).finish_non_exhaustive()
     }
 }
 
-/// Without the token.
+/// Omits the token.
 impl std::fmt::Debug for Expected<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Expected").field("method", &self.method).finish_non_exhaustive()

@@ -1,4 +1,4 @@
-//! Public keys as a proof carries them (RFC 7517), and their thumbprints (RFC 7638).
+//! The public keys that a proof may carry, and their thumbprints (RFC 7638).
 
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ED25519, ParsedPublicKey, RSA_PSS_2048_8192_SHA256,
@@ -9,14 +9,14 @@ use crate::jwk::Jwk;
 use crate::object::Object;
 use crate::{decoded, hashed};
 
-/// Members that only a private or a shared key has.
+/// Members that only a private or symmetric key has.
 const PRIVATE: [&str; 8] = ["d", "p", "q", "dp", "dq", "qi", "oth", "k"];
 /// Sizes of an RSA modulus.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=4096;
 /// The smallest public exponent.
 const EXPONENT_MIN: u64 = 65_537;
 
-/// A signature algorithm by the kind of key that it needs.
+/// An accepted signature algorithm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Algorithm {
     Es256,
@@ -26,7 +26,7 @@ pub(crate) enum Algorithm {
 }
 
 impl Algorithm {
-    /// By its name in a header. `EdDSA` is the older name of `Ed25519` (RFC 9864).
+    /// Parses the `alg` header parameter. `EdDSA` is the older name of `Ed25519` (RFC 9864).
     pub(crate) fn named(name: &str) -> Option<Self> {
         Some(match name {
             "ES256" => Self::Es256,
@@ -38,15 +38,15 @@ impl Algorithm {
     }
 }
 
-/// A public key that fits its algorithm.
+/// A public key that matches its algorithm.
 pub(crate) struct PublicKey {
     key: ParsedPublicKey,
-    /// BASE64URL(SHA-256) of the members that make the key.
+    /// BASE64URL(SHA-256) of the key's required members.
     pub(crate) thumbprint: String,
 }
 
 impl PublicKey {
-    /// Reads a key for `algorithm`. Sizes are exact and a point lies on its curve, so that a key has one form.
+    /// Parses a key for `algorithm`. Lengths must be exact and points on their curve, so each key has one encoding.
     pub(crate) fn read(jwk: &Object<'_>, algorithm: Algorithm) -> Option<Self> {
         if PRIVATE.iter().any(|name| jwk.has(name)) {
             return None;
@@ -66,9 +66,9 @@ impl PublicKey {
         Some(Self { key, thumbprint: hashed(&jwk.canonical_json()) })
     }
 
-    /// Whether `signature` is this key's for `signed`.
-    pub(crate) fn signed(&self, signed: &[u8], signature: &[u8]) -> bool {
-        self.key.verify_sig(signed, signature).is_ok()
+    /// Whether `signature` is this key's signature of `message`.
+    pub(crate) fn signed(&self, message: &[u8], signature: &[u8]) -> bool {
+        self.key.verify_sig(message, signature).is_ok()
     }
 }
 
@@ -78,7 +78,7 @@ fn curve_key(jwk: &Jwk, curve: &str, algorithm: &'static dyn VerificationAlgorit
 }
 
 fn rsa_key(modulus: &[u8], exponent: &[u8]) -> Option<ParsedPublicKey> {
-    // Without leading zeros, or one key would have several thumbprints.
+    // Leading zeros would give one key several thumbprints.
     let first = modulus.first().filter(|first| **first != 0)?;
     let bits = modulus.len() * 8 - first.leading_zeros() as usize;
     let is_small = exponent.first().is_some_and(|first| *first != 0) && exponent.len() <= 8;

@@ -1,21 +1,21 @@
-//! The address that a proof is made for, in one form: what `htu` says and where the request came in are compared as texts.
+//! URL normalisation, so that `htu` and the request's URL can be compared as strings.
 
 use std::fmt;
 use std::net::Ipv6Addr;
 
-/// An `http` or `https` URL without query and fragment, normalised.
+/// A normalised `http` or `https` URL without query and fragment.
 ///
-/// Scheme and host are in lower case, the scheme's own port is left out, an empty path is `/`, and nothing is escaped that need
-/// not be. Segments `.` and `..` are refused, not resolved.
+/// Scheme and host are lower case, the default port is omitted, an empty path is `/`, and unreserved characters are not
+/// escaped. The segments `.` and `..` are rejected, not resolved.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Url {
     text: String,
-    /// Where the path begins.
+    /// Offset of the path in `text`.
     path: usize,
 }
 
 impl Url {
-    /// Reads a URL; `None` if it is none that a proof could be made for.
+    /// Parses a URL. Returns `None` if it is not valid as `htu`.
     pub fn parse(text: &str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
         let (scheme, usual_port) = match scheme.to_ascii_lowercase().as_str() {
@@ -51,7 +51,7 @@ impl fmt::Display for Url {
     }
 }
 
-/// A host in lower case, and its port if there is one. Names are as DNS has them: without a dot at the end, in ASCII.
+/// Splits an authority into the lower-case host and the port. A host name must be ASCII, without a trailing dot.
 fn host_and_port(authority: &str) -> Option<(String, Option<u16>)> {
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, Some(port)),
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claims_and_requests_are_compared_in_one_form() {
+    fn urls_are_compared_after_normalisation() {
         const HOST: &str = "https://keyward.example.com";
         for (claimed, asked, equal) in [
             ("https://Keyward.Example.com:443/v1/secrets/read", "/v1/secrets/read", Some(true)),
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused() {
+    fn rejects_invalid_urls() {
         for text in [
             "",
             "/v1/a",
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_told() {
+    fn exposes_origin_and_path() {
         let url = Url::parse("HTTP://[0:0::1]:8200/v1/%c3%a4?b").unwrap();
         assert_eq!((url.origin(), url.path()), ("http://[::1]:8200", "/v1/%C3%A4"));
         assert_eq!(url.to_string(), "http://[::1]:8200/v1/%C3%A4");

@@ -5,7 +5,7 @@
 pub struct Credentials(pub(super) rusty_s3::Credentials);
 
 impl Credentials {
-    /// A key with its id; a temporary key also has a session token.
+    /// Creates a key from its id and secret. A temporary key also has a session token.
     pub fn new(id: &str, secret: &str, token: Option<&str>) -> Self {
         Self(match token {
             Some(token) => rusty_s3::Credentials::new_with_token(id, secret, token),
@@ -17,7 +17,7 @@ impl Credentials {
     /// names are case-insensitive, so that a file of environment variables works, too.
     ///
     /// # Errors
-    /// What is wrong, without any text of the file.
+    /// A line is malformed or a setting is missing. The message never quotes the file.
     pub fn parse(text: &str, profile: &str) -> Result<Self, String> {
         let (mut section, mut settings) = ("default", Vec::new());
         for (index, line) in text.lines().map(str::trim).enumerate() {
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_is_read_as_people_save_it() {
+    fn parses_common_profile_formats() {
         for text in [
             "[default]\naws_access_key_id=id\naws_secret_access_key=a/b=\n[other]\naws_access_key_id=no",
             "; key\r\n[ default ] \r\n\r\n aws_access_key_id = id \r\naws_secret_access_key = a/b=\r\n",

@@ -12,11 +12,11 @@ use rusty_s3::actions::{CompleteMultipartUploadResponse, CreateMultipartUpload};
 
 use super::{Bucket, text, unexpected};
 
-/// The size of each part but the last. S3 demands at least 5 MiB.
+/// The size of each part but the last. S3 requires at least 5 MiB.
 pub const PART_BYTES: usize = 8 << 20;
-/// Most parts of an object in S3.
+/// S3's maximum number of parts per object.
 const PARTS_MAX: u16 = 10_000;
-/// The store checks each part against this header. Buckets with Object Lock demand it.
+/// The store checks each part against this header. Buckets with Object Lock require it.
 const CONTENT_MD5: &str = "content-md5";
 
 /// A multipart upload. The object exists only after [`Upload::finish`]; an upload that is dropped before is aborted.
@@ -35,7 +35,7 @@ impl Bucket {
     /// Begins to upload an object.
     ///
     /// # Errors
-    /// The store does not answer, or refuses.
+    /// The store is unavailable or rejects the request.
     pub fn upload(&self, key: &str) -> io::Result<Upload<'_>> {
         let action = self.urls.create_multipart_upload(Some(&self.credentials), key);
         let response = self.send(&action, HeaderMap::new(), Some(Vec::new()))?;
@@ -47,7 +47,7 @@ impl Bucket {
     /// Copies an object of `bytes` bytes to `out`.
     ///
     /// # Errors
-    /// The store does not answer or refuses, the object is shorter, or `out` fails.
+    /// The store is unavailable or rejects a request, the object is shorter, or `out` fails.
     pub fn download(&self, key: &str, bytes: u64, out: &mut dyn Write) -> io::Result<()> {
         let action = self.urls.get_object(Some(&self.credentials), key);
         for start in (0..bytes).step_by(PART_BYTES) {
@@ -66,7 +66,7 @@ impl Upload<'_> {
     /// Sends the last part and makes the object visible.
     ///
     /// # Errors
-    /// The store does not answer or refuses, or an earlier write failed.
+    /// The store is unavailable or rejects a request, or an earlier write failed.
     pub fn finish(mut self) -> io::Result<()> {
         self.send_part()?;
         let Bucket { urls, credentials, .. } = self.bucket;

@@ -1,4 +1,4 @@
-//! Services that do what they should not.
+//! Tests against misbehaving servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::testing::{Does, Server};
+use crate::testing::{Action, Server};
 
 fn service_at(addresses: &str, authorities: Option<&str>) -> Service {
     let clock = Arc::new(ManualClock::new(Timestamp::default()));
@@ -28,7 +28,7 @@ fn request(method: Method) -> Request {
     request_within(method, Duration::from_secs(10))
 }
 
-/// Waits for services that will not answer.
+/// Sends a request with a short timeout, for servers that will not respond.
 async fn get_briefly(service: &Service) -> Result<Response, Outage> {
     service.send(&request_within(Method::GET, Duration::from_millis(100))).await
 }
@@ -38,12 +38,12 @@ async fn get(service: &Service) -> Result<String, Outage> {
     Ok(format!("{} {}", answer.status.as_u16(), String::from_utf8_lossy(answer.body.expose())))
 }
 
-fn ok(body: &str) -> Does {
-    Does::Answers(200, body.to_owned())
+fn ok(body: &str) -> Action {
+    Action::Respond(200, body.to_owned())
 }
 
 #[tokio::test]
-async fn connections_are_kept() {
+async fn reuses_connections() {
     let server = Server::start(|_, nth| ok(&nth.to_string())).await;
     let service = service(&server);
     assert_eq!([get(&service).await.unwrap(), get(&service).await.unwrap()], ["200 0", "200 1"]);
@@ -56,18 +56,19 @@ async fn connections_are_kept() {
 }
 
 #[tokio::test]
-async fn the_deadline_holds_whatever_comes() {
+async fn deadline_applies_at_every_stage() {
     for head in
         [None, Some("HTTP/1."), Some("HTTP/1.1 200 OK\r\n"), Some("HTTP/1.1 200 OK\r\ncontent-length: 900\r\n\r\n")]
     {
-        let server = Server::start(move |_, _| head.map_or(Does::Waits, |head| Does::Drips(head.to_owned()))).await;
+        let server =
+            Server::start(move |_, _| head.map_or(Action::Hang, |head| Action::Trickle(head.to_owned()))).await;
         let outage = get_briefly(&service(&server)).await.unwrap_err();
         assert_eq!(outage, Outage::Slow, "{head:?}");
     }
 }
 
 #[tokio::test]
-async fn answers_that_make_no_sense_have_names() {
+async fn classifies_invalid_responses() {
     let endless = format!(
         "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{}",
         "64\r\n".to_owned() + &"x".repeat(100) + "\r\n"
@@ -84,17 +85,17 @@ async fn answers_that_make_no_sense_have_names() {
         ("HTTP/1.1 307 Moved\r\ncontent-length: 0\r\n\r\n", Outage::Elsewhere),
     ] {
         let answer = text.to_owned();
-        let server = Server::start(move |_, _| Does::SaysAndCloses(answer.clone())).await;
+        let server = Server::start(move |_, _| Action::SendAndClose(answer.clone())).await;
         assert_eq!(get(&service(&server)).await, Err(outage), "{text}");
     }
 }
 
 #[tokio::test]
-async fn a_write_is_sent_once_and_a_read_again() {
-    // The second request comes just when the connection is closed.
-    let does = |_: &str, nth| if nth == 1 { Does::SaysAndCloses(String::new()) } else { ok("") };
+async fn resends_reads_but_not_writes() {
+    // The server closes the connection on the second request.
+    let handler = |_: &str, nth| if nth == 1 { Action::SendAndClose(String::new()) } else { ok("") };
     for (method, came, seen) in [(Method::GET, None, 3), (Method::POST, Some(Outage::Closed), 2)] {
-        let server = Server::start(does).await;
+        let server = Server::start(handler).await;
         let service = service(&server);
         get(&service).await.unwrap();
         assert_eq!(service.send(&request(method)).await.err(), came);
@@ -103,13 +104,13 @@ async fn a_write_is_sent_once_and_a_read_again() {
 }
 
 #[tokio::test]
-async fn connections_that_were_closed_are_not_used() {
+async fn discards_closed_connections() {
     let length = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
-    let server = Server::start(move |_, _| Does::SaysAndCloses(length.to_owned())).await;
+    let server = Server::start(move |_, _| Action::SendAndClose(length.to_owned())).await;
     let service = service(&server);
     for _ in 0..3 {
         service.send(&request(Method::POST)).await.unwrap();
-        // Until the end of the connection has arrived.
+        // Let the close of the connection arrive.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!((server.seen().len(), server.connections()), (3, 3));
@@ -118,26 +119,26 @@ async fn connections_that_were_closed_are_not_used() {
 #[tokio::test]
 async fn redirects_lead_to_configured_addresses_only() {
     let other = Server::start(|_, _| ok("other")).await;
-    // What it says of the path is wrong, as some servers have it.
+    // The path is escaped twice, as some servers do.
     let found = format!("HTTP/1.1 307 Moved\r\nlocation: {}/v1/%2578\r\ncontent-length: 0\r\n\r\n", other.address());
-    let first = Server::start(move |_, _| Does::SaysAndCloses(found.clone())).await;
+    let first = Server::start(move |_, _| Action::SendAndClose(found.clone())).await;
     assert_eq!(get(&service(&first)).await, Err(Outage::Elsewhere));
     assert_eq!(other.connections(), 0);
     let both = service_at(&format!("{},{}", first.address(), other.address()), None);
     assert_eq!([get(&both).await, get(&both).await], [Ok("200 other".to_owned()), Ok("200 other".to_owned())]);
     assert!(other.seen()[0].starts_with("GET /v1/x?y=1 "));
-    assert_eq!(first.seen().len(), 2, "the second request goes where the first was answered");
-    // Two that name each other.
+    assert_eq!(first.seen().len(), 2, "the second request goes straight to the redirect target");
+    // A server that redirects to itself.
     let itself = Server::start(|head, _| {
         let host = head.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
-        Does::SaysAndCloses(format!("HTTP/1.1 307 Moved\r\nlocation: http://{host}/\r\ncontent-length: 0\r\n\r\n"))
+        Action::SendAndClose(format!("HTTP/1.1 307 Moved\r\nlocation: http://{host}/\r\ncontent-length: 0\r\n\r\n"))
     })
     .await;
     assert_eq!(get(&service(&itself)).await, Err(Outage::Elsewhere));
 }
 
 #[tokio::test]
-async fn the_next_address_has_its_turn() {
+async fn fails_over_to_next_address() {
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let server = Server::start(|_, _| ok("")).await;
     let both = service_at(&format!("http://{closed},{}", server.address()), None);
@@ -146,8 +147,8 @@ async fn the_next_address_has_its_turn() {
 }
 
 #[tokio::test]
-async fn after_some_failures_nothing_is_sent_for_a_moment() {
-    let server = Server::start(|_, nth| if nth < 5 { Does::Waits } else { ok("") }).await;
+async fn circuit_opens_after_repeated_failures() {
+    let server = Server::start(|_, nth| if nth < 5 { Action::Hang } else { ok("") }).await;
     let clock = Arc::new(ManualClock::new(Timestamp::default()));
     let addresses = Address::parse_all(&server.address(), false).unwrap();
     let service = Service::new(addresses, None, Arc::<ManualClock>::clone(&clock)).unwrap();
@@ -160,7 +161,7 @@ async fn after_some_failures_nothing_is_sent_for_a_moment() {
     assert_eq!([get(&service).await, get(&service).await], [Ok("200 ".to_owned()), Ok("200 ".to_owned())]);
 }
 
-/// An authority in PEM form, and what a server needs to be `name` by its word.
+/// Returns a CA certificate in PEM, and a TLS acceptor with a certificate for `name` signed by it.
 fn authority(name: &str, years: std::ops::Range<i32>) -> (String, TlsAcceptor) {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -194,14 +195,14 @@ async fn certificates_are_always_verified() {
         let server = Server::start_with(Some(tls), |_, _| ok("")).await;
         let pem = if trusted { &own } else { &other };
         assert_eq!(get(&service_at(&format!("https://localhost:{}", server.port), Some(pem))).await, found, "{name}");
-        assert_eq!(server.seen().len(), usize::from(found.is_ok()), "nothing is said to a stranger");
+        assert_eq!(server.seen().len(), usize::from(found.is_ok()), "no request is sent to an unverified server");
     }
     let clock = Arc::new(ManualClock::new(Timestamp::default()));
     assert!(Service::new(Address::parse_all("https://a.example", true).unwrap(), Some("no PEM"), clock).is_err());
 }
 
 #[tokio::test]
-async fn names_never_lead_to_forbidden_addresses() {
+async fn resolver_rejects_forbidden_addresses() {
     let found = resolver::resolve("localhost", 1).await.unwrap();
     assert!(found.iter().all(|address| address.ip().is_loopback()));
     for name in ["169.254.169.254", "0.0.0.0", "224.0.0.1", "0xa9fea9fe"] {

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms() {
+    fn parses_valid_and_rejects_invalid_durations() {
         for (text, expected) in [
             ("", 0),
             ("0", 0),

@@ -1,20 +1,20 @@
-//! What the store's answers mean.
+//! Parses the store's responses.
 
 use std::collections::BTreeMap;
 
 use http::StatusCode;
 use keyward_model::{SecretBytes, Timestamp, duration};
+use keyward_outbound::Response;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::Fault;
 use crate::kv::{Changed, Metadata, Value, Version, Which};
-use keyward_outbound::Response;
 
-/// Bytes of the store's own words that are passed on.
+/// Maximum number of bytes of the store's error message that are passed on.
 const WORDS_MAX: usize = 500;
 
-/// An answer. What it holds stays where it is.
+/// The envelope of a response. `T` may borrow from the body, so that secrets are not copied.
 #[derive(Deserialize)]
 #[serde(bound(deserialize = "T: Deserialize<'de>"))]
 pub(super) struct Envelope<T> {
@@ -25,7 +25,7 @@ pub(super) struct Envelope<T> {
     warnings: Option<Vec<String>>,
 }
 
-/// What a log-in or a renewal gives.
+/// The result of a login or a renewal.
 #[derive(Deserialize)]
 pub(super) struct Auth {
     pub(super) client_token: String,
@@ -41,13 +41,13 @@ struct Read<'a> {
     metadata: &'a RawValue,
 }
 
-/// What KV version 2 says of a version.
+/// The metadata of a version in KV version 2.
 #[derive(Deserialize)]
 struct Told {
     created_time: String,
     deletion_time: String,
     destroyed: bool,
-    /// Missing where the version is the name of the member.
+    /// Missing in the `versions` map, where the key is the version.
     version: Option<u64>,
 }
 
@@ -69,23 +69,23 @@ struct Keys {
     keys: Vec<String>,
 }
 
-/// Reads a JSON answer.
+/// Parses a JSON body.
 pub(super) fn parse<'a, T: Deserialize<'a>>(body: &'a SecretBytes) -> Result<T, Fault> {
-    // The parser's own words may quote the text.
+    // The parser's message may quote the body.
     serde_json::from_slice(body.expose())
-        .map_err(|error| Fault::Protocol(format!("no JSON of the expected kind, at byte {}", error.column()).into()))
+        .map_err(|error| Fault::Protocol(format!("unexpected JSON at byte {}", error.column()).into()))
 }
 
-/// The value of a version of KV version 2.
+/// Parses a read from KV version 2.
 pub(super) fn value(answer: &Response, which: Which) -> Result<Value, Fault> {
     if answer.status != StatusCode::OK && answer.status != StatusCode::NOT_FOUND {
         return Err(refusal(answer));
     }
-    // A version that is gone is told in the same form, with 404.
+    // A deleted or destroyed version has the same body, with status 404.
     let found = match parse::<Envelope<Read<'_>>>(&answer.body) {
         Ok(Envelope { data: Some(found), .. }) => found,
         _ if answer.status == StatusCode::NOT_FOUND => return Err(refusal(answer)),
-        Ok(_) => return Err(Fault::Protocol("there is no version in it".into())),
+        Ok(_) => return Err(Fault::Protocol("the response has no version".into())),
         Err(fault) => return Err(fault),
     };
     let version = version_of(found.metadata, which)?;
@@ -96,17 +96,17 @@ pub(super) fn value(answer: &Response, which: Which) -> Result<Value, Fault> {
     Ok(Value { data: secret(data), version: Some(version), metadata: Some(found.metadata.get().into()) })
 }
 
-/// The value of a secret of KV version 1.
+/// Parses a read from KV version 1.
 pub(super) fn plain_value(answer: &Response) -> Result<Value, Fault> {
     let data = parse::<Envelope<&RawValue>>(succeeded(answer)?)?.data;
-    let data = data.ok_or_else(|| Fault::Protocol("there is no value in it".into()))?;
+    let data = data.ok_or_else(|| Fault::Protocol("the response has no value".into()))?;
     Ok(Value { data: secret(data.get()), version: None, metadata: None })
 }
 
-/// What is known of a secret.
+/// Parses a secret's metadata.
 pub(super) fn metadata(answer: &Response) -> Result<Metadata, Fault> {
     let shown = parse::<Envelope<&RawValue>>(succeeded(answer)?)?.data;
-    let shown = shown.ok_or_else(|| Fault::Protocol("there is no metadata in it".into()))?;
+    let shown = shown.ok_or_else(|| Fault::Protocol("the response has no metadata".into()))?;
     let told: ToldOfSecret = part(shown)?;
     let versions = told.versions.into_iter().map(|(number, told)| version(number, &told));
     Ok(Metadata {
@@ -118,19 +118,19 @@ pub(super) fn metadata(answer: &Response) -> Result<Metadata, Fault> {
         max_versions: told.max_versions,
         cas_required: told.cas_required,
         delete_version_after: seconds(&told.delete_version_after)
-            .ok_or_else(|| Fault::Protocol("a duration in it is none".into()))?,
+            .ok_or_else(|| Fault::Protocol("the response has an invalid duration".into()))?,
         custom: told.custom_metadata.unwrap_or_default(),
         shown: shown.get().into(),
     })
 }
 
-/// What the store says, as it says it.
+/// Returns the response's `data` unchanged.
 pub(super) fn shown(answer: &Response) -> Result<Box<str>, Fault> {
     let shown = parse::<Envelope<&RawValue>>(succeeded(answer)?)?.data;
-    shown.map(|shown| shown.get().into()).ok_or_else(|| Fault::Protocol("there is nothing in it".into()))
+    shown.map(|shown| shown.get().into()).ok_or_else(|| Fault::Protocol("the response has no data".into()))
 }
 
-/// What came of a change that makes no version.
+/// Parses the response to a change that creates no version.
 pub(super) fn warned(answer: &Response) -> Result<Changed, Fault> {
     if answer.status == StatusCode::NO_CONTENT {
         return Ok(Changed::default());
@@ -139,21 +139,21 @@ pub(super) fn warned(answer: &Response) -> Result<Changed, Fault> {
     Ok(Changed { warnings, ..Changed::default() })
 }
 
-/// The names in a folder, sorted.
+/// Parses a listing into sorted names.
 pub(super) fn names(answer: &Response) -> Result<Vec<String>, Fault> {
     let keys = parse::<Envelope<Keys>>(succeeded(answer)?)?.data;
-    let mut names = keys.ok_or_else(|| Fault::Protocol("there is no list in it".into()))?.keys;
+    let mut names = keys.ok_or_else(|| Fault::Protocol("the response has no list".into()))?.keys;
     names.sort_unstable();
     Ok(names)
 }
 
-/// What came of a change.
+/// Parses the response to a change of a secret.
 pub(super) fn changed(answer: &Response) -> Result<Changed, Fault> {
     if answer.status == StatusCode::NO_CONTENT {
         return Ok(Changed::default());
     }
     if answer.status == StatusCode::NOT_FOUND {
-        // A patch of a version that is gone tells that without `metadata` around it.
+        // A patch of a deleted or destroyed version returns its metadata directly in `data`.
         if let Ok(Envelope { data: Some(shown), .. }) = parse::<Envelope<&RawValue>>(&answer.body) {
             return Err(gone(&version_of(shown, Which::Current)?, shown));
         }
@@ -167,42 +167,42 @@ pub(super) fn changed(answer: &Response) -> Result<Changed, Fault> {
     })
 }
 
-/// The body of an answer that is none of the refusals.
+/// Returns the body if the status is 200, and the store's error otherwise.
 pub(super) fn succeeded(answer: &Response) -> Result<&SecretBytes, Fault> {
     if answer.status == StatusCode::OK { Ok(&answer.body) } else { Err(refusal(answer)) }
 }
 
-/// Whether the store says that it does not know the token: it has ended, or may not be used from here. Where the token is fine and
-/// its policies refuse, the text is another one.
+/// Whether the store rejects the token itself: it has expired, or may not be used from this address. A denial by policy
+/// has a different message.
 pub(super) fn is_dead_token(answer: &Response) -> bool {
     answer.status == StatusCode::FORBIDDEN
         && errors(answer).iter().any(|error| error == "permission denied" || error.contains("invalid token"))
 }
 
-/// Why the store did not do it.
+/// Converts an error response.
 pub(super) fn refusal(answer: &Response) -> Fault {
     let said = errors(answer).join("; ");
-    let says = |part: &str| said.contains(part);
+    let says = |text: &str| said.contains(text);
     match answer.status.as_u16() {
         400 if says("check-and-set parameter did not match") => Fault::CasMismatch,
         400 if says("Upgrading from non-versioned") => Fault::Unavailable("its mount is being upgraded"),
         400 => Fault::Invalid(words(&said)),
-        // HashiCorp Vault answers so to JSON that it does not take.
+        // HashiCorp Vault responds with 500 to JSON that it rejects.
         500 if says("duplicate key") || says("failed to parse JSON") => Fault::Invalid(words(&said)),
         403 => Fault::Forbidden("its policies do not allow this"),
         404 if says("no handler for route") => Fault::Unavailable("it has no mount of that name"),
         404 if says("namespace not found") => Fault::Unavailable("it has no namespace of that name"),
-        404 if is_other_engine(answer) => Fault::Protocol("its mount is of another version of KV than it was".into()),
+        404 if is_other_engine(answer) => Fault::Protocol("the KV version of its mount has changed".into()),
         404 if said.is_empty() => Fault::Absent,
-        405 => Fault::Unsupported("its version does not know this"),
-        413 => Fault::Invalid("it is larger than the store takes".into()),
+        405 => Fault::Unsupported("its version does not support this"),
+        413 => Fault::Invalid("it exceeds the store's size limit".into()),
         412 => Fault::Unavailable("it has not caught up with its active node"),
-        429 => Fault::Unavailable("it limits how many requests it takes"),
+        429 => Fault::Unavailable("its rate limit is exceeded"),
         503 if says("sealed") => Fault::Unavailable("it is sealed"),
         503 if says("locked") => Fault::Unavailable("its namespace is locked"),
         500 | 503 if says("active") => Fault::Unavailable("it is a standby, and no node is active"),
-        502 | 504 => Fault::Unavailable("what stands before it cannot reach it"),
-        503 => Fault::Unavailable("it says that it is not available"),
+        502 | 504 => Fault::Unavailable("its proxy or load balancer cannot reach it"),
+        503 => Fault::Unavailable("it reports that it is not available"),
         500.. => Fault::Unavailable("it has an internal error"),
         status => Fault::Protocol(format!("its status is {status}").into()),
     }
@@ -216,7 +216,7 @@ fn errors(answer: &Response) -> Vec<String> {
     serde_json::from_slice(answer.body.expose()).map_or_else(|_| Vec::new(), |said: Errors| said.errors)
 }
 
-/// A path that KV version 2 does not have is answered with a hint at its own paths.
+/// KV version 2 responds to an unknown path with a warning that names its own paths.
 fn is_other_engine(answer: &Response) -> bool {
     parse::<Envelope<&RawValue>>(&answer.body)
         .is_ok_and(|said| said.data.is_none() && said.warnings.is_some_and(|warnings| !warnings.is_empty()))
@@ -231,17 +231,17 @@ fn secret(text: &str) -> SecretBytes {
 }
 
 fn part<'a, T: Deserialize<'a>>(text: &'a RawValue) -> Result<T, Fault> {
-    serde_json::from_str(text.get()).map_err(|_| Fault::Protocol("what it says of the secret is incomplete".into()))
+    serde_json::from_str(text.get()).map_err(|_| Fault::Protocol("the secret's metadata is incomplete".into()))
 }
 
 fn version_of(told: &RawValue, which: Which) -> Result<Version, Fault> {
     let told: Told = part(told)?;
     let number = told.version.filter(|number| *number > 0);
-    let number = number.ok_or_else(|| Fault::Protocol("it does not say which version it is".into()))?;
+    let number = number.ok_or_else(|| Fault::Protocol("the response has no version number".into()))?;
     if let Which::Version(asked) = which
         && asked != number
     {
-        return Err(Fault::Protocol(format!("version {number} came for version {asked}").into()));
+        return Err(Fault::Protocol(format!("it returned version {number} instead of version {asked}").into()));
     }
     version(number, &told)
 }
@@ -257,7 +257,7 @@ fn gone(version: &Version, shown: &RawValue) -> Fault {
 }
 
 fn moment(text: &str) -> Result<Timestamp, Fault> {
-    Timestamp::parse_end(text).ok_or_else(|| Fault::Protocol("a time in it is none".into()))
+    Timestamp::parse_end(text).ok_or_else(|| Fault::Protocol("the response has an invalid timestamp".into()))
 }
 
 /// Parses a duration that Go printed (`3h0m0.5s`) into whole seconds. The empty text is zero.
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_no_answer() {
+    fn rejects_response_for_other_version() {
         for which in [Which::Version(2), Which::Version(4)] {
             for (status, data) in [(200, "{}"), (404, "null")] {
                 let found = value(&answer(status, &read(VERSION, data)), which);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_three_kinds_of_404_are_told_apart() {
+    fn distinguishes_causes_of_404() {
         let deleted = VERSION.replace(r#""deletion_time":"""#, r#""deletion_time":"2026-11-25T11:00:00.5Z""#);
         let destroyed = VERSION.replace("false", "true");
         for (body, fault) in [
@@ -330,14 +330,14 @@ mod tests {
         ] {
             assert_eq!(value(&answer(404, &body), Which::Current).unwrap_err(), fault);
         }
-        // A patch tells it flat.
+        // The response to a patch has no `metadata` wrapper.
         let flat = format!(r#"{{"data":{deleted}}}"#);
         assert_eq!(changed(&answer(404, &flat)), Err(Fault::Deleted(Some(deleted.into()))));
         assert_eq!(changed(&answer(404, "")), Err(Fault::Absent));
     }
 
     #[test]
-    fn refusals_have_their_own_faults() {
+    fn maps_error_responses_to_faults() {
         let error = |text: &str| serde_json::json!({ "errors": [text] }).to_string();
         for (status, text, fault) in [
             (400, "check-and-set parameter did not match the current version", Fault::CasMismatch),
@@ -354,7 +354,7 @@ mod tests {
                 Fault::Unavailable("it is a standby, and no node is active"),
             ),
             (500, "1 error occurred:\n\t* internal error\n\n", Fault::Unavailable("it has an internal error")),
-            (429, "rate limit quota exceeded", Fault::Unavailable("it limits how many requests it takes")),
+            (429, "rate limit quota exceeded", Fault::Unavailable("its rate limit is exceeded")),
         ] {
             assert_eq!(refusal(&answer(status, &error(text))), fault, "{text}");
         }
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_is_not_repeated() {
+    fn errors_do_not_quote_invalid_bodies() {
         for body in ["", "hunter2", "{\"data\":{\"data\":\"hunter2\"}}", "[]", "{\"data\":null}"] {
             let fault = value(&answer(200, body), Which::Current).unwrap_err();
             assert!(matches!(fault, Fault::Protocol(_)) && !fault.to_string().contains("hunter2"), "{fault}");
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_is_read_whole() {
+    fn parses_all_metadata_fields() {
         let shown = r#"{"cas_required":true,"created_time":"2026-11-25T10:00:00Z","current_version":11,"custom_metadata":{"owner":"ann"},"delete_version_after":"3h25m19s","max_versions":0,"oldest_version":9,"updated_time":"2026-11-25T12:00:00Z","versions":{"10":{"created_time":"2026-11-25T10:00:00Z","deletion_time":"","destroyed":true},"11":{"created_time":"2026-11-25T12:00:00Z","deletion_time":"2026-11-25T15:25:19Z","destroyed":false},"9":{"created_time":"2026-11-25T10:00:00Z","deletion_time":"","destroyed":false}}}"#;
         let found = metadata(&answer(200, &format!(r#"{{"data":{shown}}}"#))).unwrap();
         assert_eq!(found.versions.iter().map(|version| version.number).collect::<Vec<_>>(), [9, 10, 11]);
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_those_of_go() {
+    fn parses_go_durations() {
         for (text, found) in [
             ("0s", Some(0)),
             ("3h25m19s", Some(12_319)),

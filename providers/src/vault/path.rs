@@ -1,20 +1,20 @@
-//! Paths in URLs.
+//! Percent-encoding of paths.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::Fault;
 
-/// All that may mean something in a URL, or be changed on its way.
+/// All characters that have a meaning in a URL or could be rewritten in transit.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// Appends a path to a URL, each of its segments encoded.
+/// Appends a path to a URL, encoding each segment.
 ///
 /// # Errors
-/// [`Fault::Invalid`]: servers and what stands before them read empty segments, `.` and `..` as another path.
+/// [`Fault::Invalid`] for an empty segment, `.` or `..`, which servers and proxies would resolve to another path.
 pub(super) fn push(url: &mut String, path: &str) -> Result<(), Fault> {
     for (nth, segment) in path.split('/').enumerate() {
         if matches!(segment, "" | "." | "..") {
-            return Err(Fault::Invalid("a path has no empty segments, and none that is `.` or `..`".into()));
+            return Err(Fault::Invalid("a path segment must not be empty, `.` or `..`".into()));
         }
         if nth > 0 {
             url.push('/');
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn no_path_can_mean_another() {
+    fn rejects_or_escapes_ambiguous_segments() {
         for path in ["", "/", "a//b", "/a", "a/", ".", "..", "a/../b", "a/./b", "a/.."] {
             assert!(matches!(pushed(path), Err(Fault::Invalid(_))), "{path}");
         }
@@ -47,9 +47,9 @@ mod tests {
     }
 
     proptest! {
-        /// What a server finds in the URL is the path, segment by segment.
+        /// A server decodes the URL to the original segments.
         #[test]
-        fn segments_arrive_as_they_are(segments in proptest::collection::vec("[^/]{1,12}", 1..5)) {
+        fn segments_round_trip(segments in proptest::collection::vec("[^/]{1,12}", 1..5)) {
             prop_assume!(segments.iter().all(|segment| segment != "." && segment != ".."));
             let url = Url::parse(&pushed(&segments.join("/")).unwrap()).unwrap();
             let found = url.path_segments().unwrap().skip(1);

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use http::{HeaderValue, Method, StatusCode};
 use keyward_model::{Secret, SecretBytes, Timestamp};
+use keyward_outbound::Outage;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use super::answer::{self, Auth, Envelope};
 use super::wire::Wire;
 use crate::Fault;
-use keyward_outbound::Outage;
 
 /// Seconds until credentials that the store refused are tried again. Stores lock a role after some log-ins that failed.
 const REFUSED_PAUSE: i64 = 60;

@@ -1,11 +1,11 @@
-//! Sessions at a store that is played here, with a clock that moves when told.
+//! Session tests with a mock store and a manual clock.
 
 use std::sync::Mutex;
 
 use keyward_model::{ManualClock, Secret, Timestamp};
 
 use super::*;
-use crate::testing::{Does, Server};
+use crate::testing::{Action, Server};
 
 const DEAD: &str = r#"{"errors":["2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"]}"#;
 
@@ -25,26 +25,26 @@ fn store_at(address: String, login: Login) -> (Vault, Arc<ManualClock>) {
     (Vault::new(&settings, login, Arc::<ManualClock>::clone(&clock)).unwrap(), clock)
 }
 
-/// What was asked for, without hosts and headers.
+/// Returns the paths of the requests received so far.
 fn asked(server: &Server) -> Vec<String> {
     let path = |request: &String| request.split(' ').nth(1).unwrap().trim_start_matches("/v1/").to_owned();
     server.seen().iter().map(path).collect()
 }
 
-fn session(token: &str, seconds: i64, renewable: bool) -> Does {
+fn session(token: &str, seconds: i64, renewable: bool) -> Action {
     let auth = serde_json::json!({ "client_token": token, "lease_duration": seconds, "renewable": renewable });
-    Does::Answers(200, serde_json::json!({ "data": null, "auth": auth }).to_string())
+    Action::Respond(200, serde_json::json!({ "data": null, "auth": auth }).to_string())
 }
 
-fn value() -> Does {
-    Does::Answers(200, r#"{"data":{"a":"b"}}"#.to_owned())
+fn value() -> Action {
+    Action::Respond(200, r#"{"data":{"a":"b"}}"#.to_owned())
 }
 
 async fn read(store: &Vault) -> Result<(), Fault> {
     store.read("x", Which::Current).await.map(drop)
 }
 
-/// Waits until the requests are these, in any order.
+/// Waits until the requested paths equal `wanted`, in any order.
 async fn becomes(server: &Server, wanted: &[&str]) {
     let sorted = |mut paths: Vec<String>| {
         paths.sort();
@@ -60,10 +60,10 @@ async fn becomes(server: &Server, wanted: &[&str]) {
 }
 
 #[tokio::test]
-async fn sessions_are_renewed_while_requests_go_on() {
+async fn renews_sessions_without_blocking_requests() {
     let server = Server::start(|request, nth| match request {
         login if login.contains("/login") => session(&format!("t{nth}"), 60, true),
-        // The second renewal gives nearly nothing.
+        // The second renewal returns a TTL of one second.
         renewal if renewal.contains("/renew-self") => session("t0", if nth == 2 { 60 } else { 1 }, true),
         _ => value(),
     })
@@ -78,7 +78,7 @@ async fn sessions_are_renewed_while_requests_go_on() {
 
     clock.advance(39);
     store.keep_session().await.unwrap();
-    assert_eq!(asked(&server), wanted, "it is early");
+    assert_eq!(asked(&server), wanted, "too early to renew");
     clock.advance(2);
     store.keep_session().await.unwrap();
     store.keep_session().await.unwrap();
@@ -96,7 +96,7 @@ async fn sessions_are_renewed_while_requests_go_on() {
 }
 
 #[tokio::test]
-async fn a_session_that_has_ended_is_not_tried() {
+async fn logs_in_again_after_session_expires() {
     let server = Server::start(|request, _| match request {
         login if login.contains("/login") => session("t", 60, true),
         _ => value(),
@@ -110,9 +110,9 @@ async fn a_session_that_has_ended_is_not_tried() {
 }
 
 #[tokio::test]
-async fn credentials_that_are_refused_are_not_tried_by_each_request() {
+async fn rejected_credentials_are_not_retried_per_request() {
     let refused = r#"{"errors":["invalid role or secret ID"]}"#;
-    let server = Server::start(|_, _| Does::Answers(400, refused.to_owned())).await;
+    let server = Server::start(|_, _| Action::Respond(400, refused.to_owned())).await;
     let (store, clock) = store_at(server.address(), approle());
     for _ in 0..3 {
         assert!(matches!(read(&store).await, Err(Fault::Forbidden(_))));
@@ -124,10 +124,10 @@ async fn credentials_that_are_refused_are_not_tried_by_each_request() {
 }
 
 #[tokio::test]
-async fn a_store_that_takes_no_token_is_not_asked_for_more() {
+async fn stops_logging_in_when_new_tokens_are_rejected() {
     let server = Server::start(|request, _| match request {
         login if login.contains("/login") => session("t", 0, false),
-        _ => Does::Answers(403, DEAD.to_owned()),
+        _ => Action::Respond(403, DEAD.to_owned()),
     })
     .await;
     let (store, _) = store_at(server.address(), approle());
@@ -138,8 +138,8 @@ async fn a_store_that_takes_no_token_is_not_asked_for_more() {
 }
 
 #[tokio::test]
-async fn a_token_that_has_ended_is_told_by_the_store() {
-    let server = Server::start(|_, _| Does::Answers(403, DEAD.to_owned())).await;
+async fn reports_expired_configured_token() {
+    let server = Server::start(|_, _| Action::Respond(403, DEAD.to_owned())).await;
     let (store, _) = store_at(server.address(), Login::Token(Secret::new("t".to_owned())));
     for _ in 0..2 {
         assert_eq!(read(&store).await, Err(Fault::Forbidden("the token has ended, or the store does not know it")));
@@ -148,14 +148,14 @@ async fn a_token_that_has_ended_is_told_by_the_store() {
 }
 
 #[tokio::test]
-async fn the_active_node_is_asked() {
+async fn sends_requests_to_active_node() {
     let active = Arc::new(Mutex::new(2));
     let node = |number: i32| {
         let active = Arc::clone(&active);
         Server::start(move |request, _| match request {
             health if health.contains("/health") => {
                 let status = if *active.lock().unwrap() == number { 200 } else { 429 };
-                Does::Answers(status, "{}".to_owned())
+                Action::Respond(status, "{}".to_owned())
             }
             login if login.contains("/login") => session("t", 0, false),
             _ => value(),
@@ -165,7 +165,7 @@ async fn the_active_node_is_asked() {
     let (store, clock) = store_at(format!("{},{}", one.address(), two.address()), approle());
     read(&store).await.unwrap();
     assert_eq!(asked(&one), ["sys/health"]);
-    assert!(!one.seen()[0].contains("x-vault-"), "health knows no namespace and gets no token");
+    assert!(!one.seen()[0].contains("x-vault-"), "the health check has no namespace and no token");
     assert_eq!(asked(&two), ["sys/health", "auth/approle/login", "team/kv/x"]);
     *active.lock().unwrap() = 1;
     clock.advance(1);
@@ -173,12 +173,12 @@ async fn the_active_node_is_asked() {
     assert_eq!(asked(&one), ["sys/health", "sys/health", "team/kv/x"]);
 }
 
-/// Whoever repeats a change that was done does it twice.
+/// Retrying a change that was applied would apply it twice.
 #[tokio::test]
-async fn a_change_that_is_not_confirmed_may_have_been_done() {
+async fn reports_unconfirmed_change() {
     let server = Server::start(|path, _| match path {
         path if path.contains("login") => session("a", 3600, true),
-        _ => Does::SaysAndCloses(String::new()),
+        _ => Action::SendAndClose(String::new()),
     })
     .await;
     let (store, _) = store_at(format!("http://127.0.0.1:{}", server.port), approle());
@@ -188,7 +188,7 @@ async fn a_change_that_is_not_confirmed_may_have_been_done() {
     for _ in 0..5 {
         assert!(matches!(read(&store).await, Err(Fault::Unavailable(_))));
     }
-    // There is a pause now, in which nothing is sent.
+    // The circuit breaker is open now, so nothing is sent.
     let (sent, change) = (server.seen().len(), store.change("x", Change::Remove).await);
     assert!(matches!(change, Err(Fault::Unavailable(_))), "{change:?}");
     assert_eq!(server.seen().len(), sent);

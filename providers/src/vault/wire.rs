@@ -1,4 +1,4 @@
-//! Requests in the form that the store reads.
+//! Sends requests with Vault's headers to the store's active node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -7,34 +7,34 @@ use std::time::Duration;
 use http::header::{CONTENT_TYPE, HeaderName};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keyward_model::{Clock, Timestamp};
+use keyward_outbound::{Outage, Request, Response, Service};
 use tokio::time::Instant;
 
 use crate::Fault;
-use keyward_outbound::{Outage, Request, Response, Service};
 
 const TOKEN: HeaderName = HeaderName::from_static("x-vault-token");
 const NAMESPACE: HeaderName = HeaderName::from_static("x-vault-namespace");
 const VAULT_REQUEST: HeaderName = HeaderName::from_static("x-vault-request");
 
-/// Bytes of the largest answer that is read. Stores take values of a few MiB; lists of a hundred thousand names are as large.
+/// Maximum size of a response. Stores accept values of a few MiB, and a list of 100,000 names is as large.
 const ANSWER_MAX: usize = 32 << 20;
 
-/// Seconds for which a node is taken for the active one.
+/// Seconds for which the active node is cached.
 const ACTIVE_FOR: i64 = 1;
 
-/// The way to a store.
+/// The HTTP transport to a store.
 pub(super) struct Wire {
     service: Service,
     namespace: Option<HeaderValue>,
     clock: Arc<dyn Clock>,
-    /// The second in which the nodes were last asked which of them is active.
+    /// The time of the last probe for the active node, in Unix seconds.
     asked: AtomicI64,
 }
 
 impl Wire {
     pub(super) fn new(service: Service, namespace: Option<&str>, clock: Arc<dyn Clock>) -> Result<Self, Fault> {
         let namespace = namespace.filter(|namespace| !namespace.is_empty()).map(HeaderValue::from_str).transpose();
-        let namespace = namespace.map_err(|_| Fault::Invalid("no header can carry the namespace".into()))?;
+        let namespace = namespace.map_err(|_| Fault::Invalid("the namespace is not a valid header value".into()))?;
         Ok(Self { service, namespace, clock, asked: AtomicI64::new(i64::MIN) })
     }
 
@@ -42,7 +42,7 @@ impl Wire {
         self.clock.now()
     }
 
-    /// A request that is answered within this time or not at all.
+    /// Builds a request with this timeout.
     pub(super) fn request(&self, method: Method, path: String, within: Duration) -> Request {
         let mut headers = HeaderMap::with_capacity(4);
         headers.insert(VAULT_REQUEST, HeaderValue::from_static("true"));
@@ -68,7 +68,7 @@ impl Wire {
         self.send_once(&request, changes).await
     }
 
-    /// `changes`: whether it matters that nobody knows what became of it.
+    /// `is_write` says whether an unknown outcome must be reported as [`Fault::Unconfirmed`].
     async fn send_once(&self, request: &Request, changes: bool) -> Result<Response, Fault> {
         self.service.ready().map_err(fault)?;
         self.service.send_now(request).await.map_err(|outage| match outage {
@@ -77,7 +77,7 @@ impl Wire {
         })
     }
 
-    /// Where there are several nodes, the active one is asked: OpenBao's others answer reads from what they have, which may be old.
+    /// Sends to the active one of several nodes: OpenBao's standbys serve reads locally, possibly stale.
     async fn send_to_active(&self, request: &Request, changes: bool) -> Result<Response, Fault> {
         let (now, asked) = (self.now().seconds(), self.asked.load(Ordering::Relaxed));
         let is_old = asked.checked_add(ACTIVE_FOR).is_none_or(|until| until <= now) || asked > now;
@@ -85,7 +85,7 @@ impl Wire {
             self.find_active(request).await;
         }
         let answer = self.send_once(request, changes).await?;
-        // Sealed, or a standby that knows no active node: it did nothing.
+        // The node is sealed, or a standby without an active node. It changed nothing, so a retry is safe.
         if answer.status == StatusCode::SERVICE_UNAVAILABLE && self.find_active(request).await {
             return self.send_once(request, changes).await;
         }

@@ -1,4 +1,4 @@
-//! What people write, and what comes of it.
+//! Tests of the YAML parser with typical input and mistakes.
 
 use std::fmt::Write as _;
 
@@ -25,7 +25,7 @@ fn read(text: impl AsRef<[u8]>) -> Result<Value, String> {
 }
 
 #[test]
-fn both_ways_to_write_a_path_are_one() {
+fn nested_maps_and_slashes_are_equivalent() {
     let secrets = json!({ "prod/app/cache": { "host": "c" }, "prod/app/db": { "password": "hunter2", "user": "app" } });
     for text in [
         "prod:\n  app/db:\n    password: hunter2\n    user: app\n  app/cache:\n    host: c\n",
@@ -48,7 +48,7 @@ fn both_ways_to_write_a_path_are_one() {
 }
 
 #[test]
-fn a_value_is_the_text_that_is_written() {
+fn values_are_strings_without_type_conversion() {
     for (written, value) in [
         ("hunter2", "hunter2"),
         ("5432", "5432"),
@@ -102,7 +102,7 @@ fn a_value_is_the_text_that_is_written() {
 }
 
 #[test]
-fn a_file_as_windows_saves_it_is_read() {
+fn reads_utf16_with_crlf() {
     let text = "\u{feff}app:\r\n  password: pä𝄞\r\n";
     for unit in [u16::to_le_bytes, u16::to_be_bytes] {
         let bytes: Vec<u8> = text.encode_utf16().flat_map(unit).collect();
@@ -111,7 +111,7 @@ fn a_file_as_windows_saves_it_is_read() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_place_and_without_values() {
+fn errors_give_position_and_omit_values() {
     for (text, place, why) in [
         ("app:\n\tpassword: hunter2", "line 2, column 1", "spaces"),
         ("app:\n  user: x\n\tpassword: hunter2", "line 3, column 1", "spaces"),
@@ -178,7 +178,7 @@ fn what_is_wrong_is_said_with_its_place_and_without_values() {
 }
 
 #[test]
-fn a_text_takes_time_and_memory_by_its_length() {
+fn parses_pathological_input_quickly() {
     let deep = |open: &str, times: usize| open.repeat(times);
     for text in [
         deep("{a: ", 1 << 16),
@@ -203,28 +203,28 @@ fn a_text_takes_time_and_memory_by_its_length() {
     }
 }
 
-/// A text in double quotes, as YAML and JSON have it.
+/// Quotes a string in a way that is valid in both YAML and JSON.
 fn quoted(text: &str) -> String {
     serde_json::to_string(text).unwrap().replace('\u{7f}', "\\x7f").replace('\u{feff}', "\\ufeff")
 }
 
 proptest! {
     #[test]
-    fn any_text_in_quotes_comes_back(value in "[^\u{80}-\u{9f}\u{fffe}\u{ffff}]{0,40}", name in "[^/\u{80}-\u{9f}\u{fffe}\u{ffff}]{1,10}") {
+    fn quoted_strings_round_trip(value in "[^\u{80}-\u{9f}\u{fffe}\u{ffff}]{0,40}", name in "[^/\u{80}-\u{9f}\u{fffe}\u{ffff}]{1,10}") {
         let text = format!("a/b:\n  {}: {}\n  x: 'y'\n", quoted(&name), quoted(&value));
         prop_assume!(name != "x");
         prop_assert_eq!(read(text).unwrap(), json!({ "a/b": { name: value, "x": "y" } }));
     }
 
     #[test]
-    fn any_lines_in_a_block_come_back(lines in prop::collection::vec("[ -~äß]{0,20}", 1..6)) {
+    fn block_scalars_round_trip(lines in prop::collection::vec("[ -~äß]{0,20}", 1..6)) {
         let value = format!("x{}\n", lines.join("\n").trim_end_matches('\n'));
         let text = format!("a:\n  k: |\n    {}\n  x: y\n", value.trim_end_matches('\n').replace('\n', "\n    "));
         prop_assert_eq!(read(text).unwrap(), json!({ "a": { "k": value, "x": "y" } }));
     }
 
     #[test]
-    fn no_text_breaks_it(text in "[-a:{}\\[\\]|>#&*!?'\"\\\\/ \t\r\n]{0,60}") {
+    fn arbitrary_input_never_panics(text in "[-a:{}\\[\\]|>#&*!?'\"\\\\/ \t\r\n]{0,60}") {
         drop(Tree::parse(text.as_bytes()));
     }
 }

@@ -1,4 +1,4 @@
-//! What a YAML text says: which secrets there are, and their values as they are written.
+//! Parses YAML into a tree of secrets. Values are always strings, exactly as written.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -8,19 +8,19 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span};
 
 use crate::text::{self, NotText, push_text, room_for};
 
-/// Names in a path, and maps in maps: more than a URI can name.
+/// Maximum depth of paths and nested maps; more than a URI can address.
 const DEPTH_MAX: usize = 32;
 
-/// Where a text is wrong, and what to do. Nothing of the text is in it: that may be a value.
+/// A parse error with its position and advice. It never quotes the input, which may be secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Wrong {
-    /// From 1 on.
+    /// The line, starting at 1.
     pub line: usize,
-    /// In characters, from 1 on.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// What is wrong there, and what to do.
+    /// The problem and how to fix it.
     pub why: &'static str,
-    /// The line that it does not go with, if there is one.
+    /// The conflicting line, if any.
     pub other: Option<usize>,
 }
 
@@ -36,29 +36,29 @@ impl std::fmt::Display for Wrong {
 /// A map without maps in it is a secret, and its members are the entries. A map of maps is a folder. Names with slashes are paths.
 #[derive(Debug, Default)]
 pub struct Tree {
-    /// By folder and name. One map for all: many small ones would take far more memory than the text.
+    /// Nodes by parent id and name. Many small maps would take far more memory than the input.
     nodes: BTreeMap<(u32, Box<str>), Node>,
 }
 
 #[derive(Debug)]
 struct Node {
-    /// What those below have as their folder.
+    /// The id that this node's children use as their parent.
     id: u32,
-    /// If it is a secret: the text of a JSON object, and the line where that begins.
+    /// For a secret: its JSON object, and the line where it begins.
     entries: Option<(SecretBytes, usize)>,
 }
 
-/// The folder that all others are in.
+/// The id of the root folder.
 const ROOT: u32 = 0;
 
 impl Tree {
-    /// Reads a file's content.
+    /// Parses a file's content.
     ///
     /// # Errors
-    /// [`Wrong`].
+    /// The content is not YAML of the supported form.
     pub fn parse(bytes: &[u8]) -> Result<Self, Wrong> {
         let text = text::decode(bytes).map_err(|why| not_text(bytes, why))?;
-        let held; // a text that was decoded is wiped
+        let held; // wipes the decoded copy
         let text = match text {
             Cow::Borrowed(text) => text,
             Cow::Owned(text) => {
@@ -70,13 +70,13 @@ impl Tree {
         Reading::default().read(text)
     }
 
-    /// The entries of a secret, as the text of a JSON object.
+    /// Returns a secret's key-value pairs as a JSON object.
     pub fn entries(&self, path: &str) -> Option<&SecretBytes> {
         self.node(path)?.entries.as_ref().map(|(entries, _)| entries)
     }
 
-    /// The names in a folder, sorted; those of folders end with a slash. The path of a folder ends with one, too, but for the
-    /// empty one of the whole text.
+    /// Lists a folder, sorted. The names of subfolders end with a slash. So does the folder's path, except for the
+    /// root, whose path is empty.
     pub fn list(&self, folder: &str) -> Vec<String> {
         let id = match folder.strip_suffix('/') {
             None if folder.is_empty() => Some(ROOT),
@@ -110,14 +110,14 @@ impl Tree {
         self.nodes.range((folder, Box::default())..(folder + 1, Box::default()))
     }
 
-    /// The id of what has this name in a folder, which is made if it is not there.
+    /// Returns the node with this name in a folder, creating it if necessary.
     fn place(&mut self, folder: u32, name: &str) -> &mut Node {
-        let next = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX - 1).saturating_add(1); // a text has fewer bytes
+        let next = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX - 1).saturating_add(1); // the input has fewer bytes than this
         self.nodes.entry((folder, name.into())).or_insert(Node { id: next, entries: None })
     }
 }
 
-/// The place of a byte.
+/// Returns the line and column of a byte offset.
 fn place_of(text: &[u8], at: usize) -> (usize, usize) {
     let before = &text[..at];
     let line = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
@@ -128,14 +128,14 @@ fn place_of(text: &[u8], at: usize) -> (usize, usize) {
 fn not_text(bytes: &[u8], why: NotText) -> Wrong {
     let (at, why) = match why {
         NotText::Utf8(at) => (at, "this is not UTF-8: save the file as UTF-8"),
-        NotText::Utf16 => (0, "the file begins as UTF-16 and is none: save it as UTF-8"),
+        NotText::Utf16 => (0, "the file has a UTF-16 byte order mark but is not valid UTF-16: save it as UTF-8"),
         NotText::Utf32 => (0, "this is UTF-32: save the file as UTF-8"),
     };
     let (line, column) = place_of(bytes, at);
     Wrong { line, column, why, other: None }
 }
 
-/// YAML allows no control characters but tabs and ends of lines. WHY: for the parser the text ends at a NUL.
+/// Rejects control characters other than tabs and line breaks, as YAML requires. The parser would stop at a NUL.
 fn check_characters(text: &str) -> Result<(), Wrong> {
     let refused = |c: char| match c {
         '\t' | '\n' | '\r' | '\u{85}' => false,
@@ -151,19 +151,19 @@ fn check_characters(text: &str) -> Result<(), Wrong> {
 /// A map that is being read.
 #[derive(Default)]
 struct Map<'t> {
-    /// The path that it stands at, from the map around it on.
+    /// Its path relative to the enclosing map.
     path: Cow<'t, str>,
-    /// Its folder, as soon as there is a secret below it.
+    /// Its node id, once there is a secret below it.
     folder: Option<u32>,
-    /// Where it begins.
+    /// The line where it begins.
     line: usize,
     /// Its members, with their lines; those that are maps have no value here.
     members: BTreeMap<Cow<'t, str>, (usize, Option<Cow<'t, str>>)>,
     /// The name whose value comes next.
     name: Option<(Cow<'t, str>, Span)>,
-    /// The line of its first map.
+    /// The line of its first nested map.
     map: Option<usize>,
-    /// The line of its first value that is not left out.
+    /// The line of its first value that is not omitted.
     value: Option<usize>,
 }
 
@@ -175,19 +175,20 @@ struct Reading<'t> {
     lines: Lines<'t>,
 }
 
-/// How much of a line is looked at for what its author may have meant.
+/// How much of a line is inspected to diagnose a mistake.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// The lines of a text, asked for in order.
+/// Forward-only access to the lines of a text.
 #[derive(Default)]
 struct Lines<'t> {
     rest: &'t str,
-    /// The number of the line that `rest` begins with, from 0 on.
+    /// The zero-based number of the line that `rest` begins with.
     number: usize,
 }
 
 impl<'t> Lines<'t> {
-    /// The first bytes of the line of this number, from 1 on: one line may be the whole text, and it is asked for often.
+    /// Returns the start of a line, counting from 1. It is truncated because one line may be the whole text and is
+    /// requested often.
     fn get(&mut self, number: usize) -> &'t str {
         while self.number + 1 < number {
             self.rest = self.rest.split_once('\n').map_or("", |(_, rest)| rest);
@@ -208,7 +209,7 @@ impl<'t> Reading<'t> {
         Ok(self.tree)
     }
 
-    /// The parser's reasons, where there is something to do about them. Its own texts may quote the file.
+    /// Translates a parser error into advice. The parser's own messages may quote the file.
     fn not_yaml(&mut self, error: &ScanError) -> Wrong {
         let (info, at) = (error.info(), error.marker());
         let has = |words: &[&str]| words.iter().any(|word| info.contains(word));
@@ -216,14 +217,14 @@ impl<'t> Reading<'t> {
             () if has(&["tab"]) && !has(&["alphabetic"]) => TAB,
             () if has(&["unknown anchor"]) => ALIAS,
             () if has(&["mapping values are not allowed", "illegal placement of ':'"]) => {
-                "a `:` where no name can stand: put the value in quotes, or mend the indentation"
+                "unexpected `:`: put the value in quotes, or fix the indentation"
             }
-            () if has(&["unexpected character"]) => "YAML keeps this character for itself: put the value in quotes",
+            () if has(&["unexpected character"]) => "this character is reserved in YAML: put the value in quotes",
             () if has(&["quoted scalar, found unexpected end", "unexpected eof"]) => {
                 "the text ends before the quotes or brackets do"
             }
             () if has(&["escape", "hexadecimal"]) => {
-                "not an escape of YAML: in double quotes a backslash is written twice, in single quotes once"
+                "invalid escape sequence: in double quotes a backslash is written twice, in single quotes once"
             }
             () if has(&["trailing content after double-quoted"]) => {
                 "text after the closing quotes: a quote in a value is written \\\""
@@ -232,31 +233,31 @@ impl<'t> Reading<'t> {
                 "all lines of a value in quotes must be indented deeper than its name; for a key, write `|` after the colon"
             }
             () if has(&["indentation", "indented", "did not find expected key", "simple key"]) => {
-                "this line does not fit the ones above it: mend its indentation, or put the value in quotes"
+                "this line does not fit the ones above it: fix its indentation, or put the value in quotes"
             }
             () => "this is not YAML: look for a quote, bracket or colon too many, or put the value in quotes",
         };
-        let wrong = Wrong { line: at.line().max(1), column: at.col() + 1, why, other: None };
-        // The parser may name the value before or after what is wrong.
+        let reported = Wrong { line: at.line().max(1), column: at.col() + 1, why, other: None };
+        // The parser may report the position of the value before or after the mistake.
         let mut number = self.lines.number + 1;
         while !self.lines.rest.is_empty() {
             let line = self.lines.get(number);
             let indentation = &line[..line.len() - line.trim_start_matches([' ', '\t']).len()];
             let found = match () {
-                () if why == TAB && number >= wrong.line => indentation.find('\t').map(|column| (column, TAB)),
-                () if why == TAB || number > wrong.line => None,
+                () if why == TAB && number >= reported.line => indentation.find('\t').map(|column| (column, TAB)),
+                () if why == TAB || number > reported.line => None,
                 () if line.starts_with("```") => Some((0, "this line belongs to Markdown: remove it")),
                 () => line.find(":\u{a0}").map(|at| (line[..=at].chars().count(), NO_BREAK)),
             };
             if let Some((column, why)) = found {
                 return Wrong { line: number, column: column + 1, why, other: None };
             }
-            if why != TAB && number > wrong.line {
+            if why != TAB && number > reported.line {
                 break;
             }
             number += 1;
         }
-        wrong
+        reported
     }
 
     fn take(&mut self, event: Event<'t>, span: Span) -> Result<(), Wrong> {
@@ -276,7 +277,7 @@ impl<'t> Reading<'t> {
             }
             Event::Scalar(text, style, ..) => self.scalar(text, style, span),
             Event::SequenceStart(..) => {
-                Err(wrong(span, "a list: a secret has only texts, so write it as one text, or give each item a name"))
+                Err(wrong(span, "a list: values must be strings, so write it as one string, or give each item a name"))
             }
             Event::SequenceEnd => Ok(()),
             Event::MappingStart(..) => self.begin(span),
@@ -287,13 +288,13 @@ impl<'t> Reading<'t> {
     fn scalar(&mut self, text: Cow<'t, str>, style: ScalarStyle, span: Span) -> Result<(), Wrong> {
         let left_out = style == ScalarStyle::Plain && text.is_empty();
         if style == ScalarStyle::Plain && text.trim() != &*text {
-            return Err(wrong(span, NO_BREAK)); // the parser has taken the usual ones away
+            return Err(wrong(span, NO_BREAK)); // the parser has already trimmed ordinary spaces
         }
         let Some(map) = self.open.last_mut() else {
             return if left_out {
                 Ok(())
             } else {
-                Err(wrong(span, "a text alone: secrets stand in maps, like `app:` with `password: …` below"))
+                Err(wrong(span, "a value on its own: secrets must be in maps, like `app:` with `password: …` below"))
             };
         };
         let Some((name, at)) = map.name.take() else {
@@ -303,7 +304,7 @@ impl<'t> Reading<'t> {
             if let Some((line, _)) = map.members.get(&text) {
                 return Err(Wrong {
                     other: Some(*line),
-                    ..wrong(span, "this name stands twice in the same map: keep one")
+                    ..wrong(span, "this name appears twice in the same map: keep one")
                 });
             }
             map.name = Some((text, span));
@@ -374,7 +375,7 @@ impl<'t> Reading<'t> {
         let folder = above.fold(folder, |id, name| self.tree.place(id, name).id);
         let node = self.tree.place(folder, name);
         if let Some((_, line)) = &node.entries {
-            let why = "this secret stands twice: keep one";
+            let why = "this secret appears twice: keep one";
             return Err(Wrong { line: map.line, column: 1, why, other: Some(*line) });
         }
         node.entries = Some((object(&map.members), map.line));
@@ -382,15 +383,14 @@ impl<'t> Reading<'t> {
     }
 }
 
-/// Whether a comment after the colon, behind the first characters of a line, may be meant as a value: `password: #x1`.
+/// Whether the comment after the key that ends at `name_end` may be meant as its value: `password: #x1`.
 fn looks_like_a_value(line: &str, name_end: usize) -> bool {
     let after = line.chars().skip(name_end).collect::<String>();
     let comment = after.trim_start().strip_prefix(':').and_then(|after| after.trim_start().strip_prefix('#'));
     comment.is_some_and(|comment| comment.starts_with(|c: char| !c.is_whitespace() && c != '#'))
 }
 
-const NO_BREAK: &str =
-    "a no-break space, as in text from a web page: type a usual one, or put the value in quotes if it belongs to that";
+const NO_BREAK: &str = "a no-break space, as in text from a web page: type an ordinary space, or put the value in quotes if the space is part of it";
 const TAB: &str = "a tab where YAML wants spaces: indent with spaces";
 const ALIAS: &str = "an alias: write the value itself; if it is one that begins with `*`, put it in quotes";
 const MIXED: &str = "a map has either values or maps: give the values a name of their own, like `app/db:`";
@@ -401,14 +401,14 @@ fn wrong(span: Span, why: &'static str) -> Wrong {
 
 fn marked(span: Span, anchor: usize) -> Wrong {
     let why = if anchor == 0 {
-        "a tag: every value is a text already; if it is a value that begins with `!`, put it in quotes"
+        "a tag: every value is a string already; if it is a value that begins with `!`, put it in quotes"
     } else {
         "an anchor: write the value wherever it is used; if it is a value that begins with `&`, put it in quotes"
     };
     wrong(span, why)
 }
 
-/// The text of a JSON object.
+/// Serialises the members as a JSON object.
 fn object(members: &BTreeMap<Cow<'_, str>, (usize, Option<Cow<'_, str>>)>) -> SecretBytes {
     let room = 1 + members
         .iter()

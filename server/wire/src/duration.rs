@@ -22,7 +22,7 @@ pub fn parse(text: &str) -> Result<i64, Cow<'static, str>> {
     })
 }
 
-/// Nanoseconds as Go prints a duration: `3h0m0s`, `1.5s`, `0s`, `-1s`.
+/// Formats nanoseconds as Go does: `3h0m0s`, `1.5s`, `0s`, `-1s`.
 pub fn format(nanos: i64) -> String {
     if nanos == 0 {
         return "0s".to_owned();
@@ -46,7 +46,7 @@ pub fn format(nanos: i64) -> String {
     }
 }
 
-/// Whole seconds as Go prints a duration.
+/// Formats whole seconds as Go does.
 pub fn format_seconds(seconds: i64) -> String {
     format(seconds.saturating_mul(SECOND))
 }
@@ -60,7 +60,7 @@ fn fraction(rest: u64, unit: u64) -> String {
     format!(".{}", digits.trim_end_matches('0'))
 }
 
-/// `strconv.ParseInt(text, 10, 64)`: the value, or why not.
+/// Parses an integer as Go's `strconv.ParseInt(text, 10, 64)` does, with its error messages.
 pub fn decimal(text: &str) -> Result<i64, &'static str> {
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
@@ -69,7 +69,7 @@ pub fn decimal(text: &str) -> Result<i64, &'static str> {
     text.parse().map_err(|_| "value out of range")
 }
 
-/// The quoting of Go's `time` package: bytes outside printable ASCII as `\x..`.
+/// Quotes as Go's `time` package does: bytes outside printable ASCII become `\x..`.
 fn time_quote(text: &str) -> String {
     let mut out = String::from("\"");
     for byte in text.bytes() {
@@ -93,7 +93,7 @@ mod tests {
     const MS: i64 = 1_000_000;
 
     #[test]
-    fn every_form_that_clients_use() {
+    fn parses_all_supported_forms() {
         for (text, nanos) in [
             ("", 0),
             ("0", 0),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_gos_words() {
+    fn errors_match_go() {
         for (text, why) in [
             ("1.5", "time: missing unit in duration \"1.5\""),
             ("soon", "time: invalid duration \"soon\""),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn printed_as_go_prints() {
+    fn formats_like_go() {
         for (nanos, text) in [
             (0, "0s"),
             (-SECOND, "-1s"),
@@ -156,13 +156,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_printed_reads_back(nanos: i64) {
+        fn formatted_durations_round_trip(nanos: i64) {
             let text = format(nanos);
             prop_assert_eq!(parse_go(&text), Ok(nanos));
         }
 
         #[test]
-        fn rubbish_never_panics(text in "\\PC{0,12}|[0-9.a-zµ+-]{0,24}") {
+        fn arbitrary_input_never_panics(text in "\\PC{0,12}|[0-9.a-zµ+-]{0,24}") {
             drop(parse(&text));
         }
     }

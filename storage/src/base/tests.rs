@@ -32,7 +32,7 @@ fn change(writer: &mut Writer, index: u64, change: Change) {
     assert_eq!(writer.apply(&[Entry { position, content: Content::Commands(&[command]) }]).unwrap(), [[Outcome::Done]]);
 }
 
-/// The pages that the database may have from here on: all there are, and `more`.
+/// Limits the database to its current number of pages plus `more`.
 fn limit(store: &Store, more: i64) {
     let place = store.place();
     let base = place.base();
@@ -47,7 +47,7 @@ fn versions(store: &Store) -> Vec<u64> {
 }
 
 #[test]
-fn on_a_full_disk_the_state_goes_on_for_a_while_and_loses_nothing() {
+fn full_disk_buffers_writes_up_to_a_limit_and_loses_none() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path(), &Options::default()).unwrap();
     let mut writer = store.writer().unwrap();
@@ -63,7 +63,7 @@ fn on_a_full_disk_the_state_goes_on_for_a_while_and_loses_nothing() {
     }
     let settled = last - 1;
     assert!(settled > 0, "nothing fitted");
-    // What needs no space goes on meanwhile.
+    // Operations that need no space still work.
     assert!(store.checkpoint(Kind::Passive).unwrap().complete);
     assert_eq!(store.make_durable().unwrap().map(|at| at.index), Some(settled));
     let full = loop {
@@ -72,7 +72,7 @@ fn on_a_full_disk_the_state_goes_on_for_a_while_and_loses_nothing() {
             Err(error) => break error,
         }
         last += 1;
-        assert!(last < 2000, "memory has an end, too");
+        assert!(last < 2000, "the memtable must be bounded");
     };
     assert!(matches!(full, StoreError::DiskFull), "{full}");
     assert!(matches!(add(&mut writer, last + 1), Err(StoreError::DiskFull)));
@@ -83,13 +83,17 @@ fn on_a_full_disk_the_state_goes_on_for_a_while_and_loses_nothing() {
     assert_eq!(add(&mut writer, last + 1).unwrap(), [[Outcome::Done]]);
     assert!(matches!(add(&mut writer, last + 1), Err(StoreError::OutOfOrder { .. })), "once, not twice");
     store.settle().unwrap();
-    assert_eq!(store.place().base().as_ref().unwrap().standing().index(), Some(last + 1), "all of it, and at once");
+    assert_eq!(
+        store.place().base().as_ref().unwrap().standing().index(),
+        Some(last + 1),
+        "one call flushes everything"
+    );
     assert_eq!(versions(&store), (1..=last + 1).collect::<Vec<_>>());
     assert_eq!(store.reader().unwrap().verify().unwrap().found, writer.sum());
 }
 
 #[test]
-fn what_came_and_went_is_never_written() {
+fn version_erased_before_flush_is_never_written() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path(), &Options::default()).unwrap();
     let mut writer = store.writer().unwrap();
@@ -102,7 +106,7 @@ fn what_came_and_went_is_never_written() {
 }
 
 #[test]
-fn a_new_wrapping_leaves_the_payload_where_it_is() {
+fn rewrap_does_not_load_payload() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path(), &Options::default()).unwrap();
     let (mut writer, reader) = (store.writer().unwrap(), store.reader().unwrap());
@@ -113,8 +117,8 @@ fn a_new_wrapping_leaves_the_payload_where_it_is() {
     for (index, wrapped) in [(2, 7), (3, 8)] {
         change(&mut writer, index, rewrap(wrapped));
         let kept = store.place().memtable().view().version(1).flatten().unwrap();
-        assert!(matches!(kept.payload, Payload::Beneath(bytes) if bytes == 50 << 10), "it is not read");
-        assert!(store.waiting_pages() >= 12, "and yet the database writes all of it");
+        assert!(matches!(kept.payload, Payload::Beneath(bytes) if bytes == 50 << 10), "the payload is not loaded");
+        assert!(store.waiting_pages() >= 12, "the payload still counts as pages to write");
         let whole = VersionBlob { wrapped: vec![wrapped], payload: vec![2; 50 << 10] };
         assert_eq!(reader.version(1).unwrap(), Some(whole.clone()));
         if wrapped == 8 {
@@ -123,7 +127,7 @@ fn a_new_wrapping_leaves_the_payload_where_it_is() {
             assert_eq!(reader.version(1).unwrap(), Some(whole));
         }
     }
-    // One that is in memory anyway.
+    // A version whose payload is still in memory.
     add(&mut writer, 4).unwrap();
     change(&mut writer, 5, Change::Rewrap { id: 4, wrapped: vec![9] });
     store.settle().unwrap();

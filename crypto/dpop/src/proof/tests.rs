@@ -36,7 +36,7 @@ fn encoded(part: &Value) -> String {
     URL_SAFE_NO_PAD.encode(part.to_string())
 }
 
-/// A proof that `sign` signs, with what `header` and `claims` add to a good one; `null` takes a member away.
+/// Builds a valid proof with the overrides in `header` and `claims`, signed by `sign`. `null` removes a member.
 fn made(header: Value, claims: Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> String {
     let merge = |mut whole: Value, change: Value| {
         let members = whole.as_object_mut().unwrap();
@@ -60,7 +60,7 @@ fn of_ed25519() -> (Value, Ed25519KeyPair) {
     (json!({"kty": "OKP", "crv": "Ed25519", "x": x}), pair)
 }
 
-/// The outcome of a proof by an Ed25519 key with these changes.
+/// Verifies an Ed25519 proof with these overrides.
 fn changed(header: &Value, claims: Value) -> Result<Proof, Failure> {
     let (jwk, pair) = of_ed25519();
     let mut whole = json!({"alg": "Ed25519", "jwk": jwk});
@@ -71,7 +71,7 @@ fn changed(header: &Value, claims: Value) -> Result<Proof, Failure> {
 }
 
 #[test]
-fn the_published_example_passes_up_to_its_nonce() {
+fn rfc_example_fails_only_for_its_missing_nonce() {
     let url = Url::parse("https://resource.example.org/protectedresource").unwrap();
     let expected = Expected { method: "GET", url: &url, token: PUBLISHED_TOKEN, jkt: None };
     let now = Timestamp(1_562_262_618_000_000_000);
@@ -82,7 +82,7 @@ fn the_published_example_passes_up_to_its_nonce() {
 }
 
 #[test]
-fn thumbprints_are_the_published_ones() {
+fn thumbprints_match_rfc_examples() {
     let of = |jwk: &str, algorithm| {
         PublicKey::read(&Object::read(jwk.as_bytes()).unwrap(), algorithm).map(|key| key.thumbprint)
     };
@@ -92,12 +92,12 @@ fn thumbprints_are_the_published_ones() {
     // RFC 8037, appendix A.3.
     let okp = r#"{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#;
     assert_eq!(of(okp, Algorithm::Ed25519), Some("kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k".to_owned()));
-    // The same point with one bit less in its second number lies beside the curve.
+    // With one bit of y changed, the point is not on the curve.
     assert_eq!(of(&PUBLISHED_JWK.replace("GRDA", "GRDQ"), Algorithm::Es256), None);
 }
 
 #[test]
-fn each_algorithm_has_its_keys() {
+fn key_must_match_algorithm() {
     let (jwk, pair) = of_ed25519();
     let sign = |signed: &[u8]| pair.sign(signed).as_ref().to_vec();
     for alg in ["Ed25519", "EdDSA"] {
@@ -199,7 +199,7 @@ fn claims_are_checked_in_their_order() {
 }
 
 #[test]
-fn what_is_no_proof_is_refused() {
+fn rejects_malformed_proofs() {
     let good = key().prove("GET", URL, TOKEN, Some("n"), NOW, &SeededEntropy::new(2)).unwrap();
     let (signed, signature) = good.rsplit_once('.').unwrap();
     let (header, payload) = signed.split_once('.').unwrap();
@@ -223,7 +223,7 @@ fn what_is_no_proof_is_refused() {
 }
 
 #[test]
-fn a_bound_token_takes_its_own_key() {
+fn bound_token_requires_its_key() {
     let (key, url) = (key(), Url::parse(URL).unwrap());
     let proof = key.prove("GET", URL, TOKEN, Some("n"), NOW, &SeededEntropy::new(2)).unwrap();
     let with = |jkt| {
@@ -234,7 +234,7 @@ fn a_bound_token_takes_its_own_key() {
 }
 
 #[test]
-fn a_key_is_saved_and_read() {
+fn key_round_trips_through_bytes() {
     let key = key();
     let again = Key::from_bytes(key.to_bytes().expose()).unwrap();
     assert_eq!(again.thumbprint(), key.thumbprint());
@@ -245,14 +245,14 @@ fn a_key_is_saved_and_read() {
 }
 
 #[test]
-fn steps_have_names_of_their_own() {
+fn check_names_are_unique() {
     let names: std::collections::BTreeSet<_> = Failure::ALL.iter().map(|failure| failure.step()).collect();
     assert_eq!(names.len(), Failure::ALL.len());
 }
 
 proptest! {
     #[test]
-    fn what_a_key_proves_is_verified(
+    fn generated_proofs_verify(
         seed in any::<u64>(),
         method in "[A-Z]{3,7}",
         path in "(/[a-zA-Z0-9_~%-]{0,3}){1,4}",
@@ -271,7 +271,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_octet_is_noticed(at in any::<prop::sample::Index>(), octet in any::<u8>()) {
+    fn rejects_any_changed_byte(at in any::<prop::sample::Index>(), octet in any::<u8>()) {
         let proof = key().prove("GET", URL, TOKEN, Some("n"), NOW, &SeededEntropy::new(2)).unwrap();
         let mut bytes = proof.into_bytes();
         let place = at.get_mut(&mut bytes);

@@ -10,7 +10,7 @@ use x509_parser::public_key::PublicKey;
 use super::token::{Claims, Jwt, decoded};
 use crate::auth::text::{self, quoted};
 
-/// Keys in a set.
+/// Maximum number of keys in a set.
 const KEYS_MAX: usize = 100;
 
 const RSA: [(&str, &RsaParameters); 6] = [
@@ -21,7 +21,7 @@ const RSA: [(&str, &RsaParameters); 6] = [
     ("PS384", &lc::RSA_PSS_2048_8192_SHA384),
     ("PS512", &lc::RSA_PSS_2048_8192_SHA512),
 ];
-/// Each with the name of its curve.
+/// Algorithm name, curve name and verifier.
 const CURVES: [(&str, &str, &dyn VerificationAlgorithm); 4] = [
     ("ES256", "P-256", &lc::ECDSA_P256_SHA256_FIXED),
     ("ES384", "P-384", &lc::ECDSA_P384_SHA384_FIXED),
@@ -29,7 +29,7 @@ const CURVES: [(&str, &str, &dyn VerificationAlgorithm); 4] = [
     ("EdDSA", "Ed25519", &lc::ED25519),
 ];
 
-/// Whether tokens may be signed with this algorithm. `none` and shared secrets never count.
+/// Whether tokens may be signed with this algorithm. `none` and HMAC are never allowed.
 pub fn is_algorithm(name: &str) -> bool {
     RSA.iter().any(|known| known.0 == name) || CURVES.iter().any(|known| known.0 == name)
 }
@@ -44,14 +44,14 @@ struct Key {
     verifiers: Verifiers,
 }
 
-/// One key by the names of its algorithms.
+/// One key, parsed for each algorithm that it supports.
 type Verifiers = Vec<(&'static str, ParsedPublicKey)>;
 
 impl KeySet {
-    /// From PEM texts of public keys or certificates.
+    /// Parses PEM public keys or certificates.
     ///
     /// # Errors
-    /// A text holds anything else, such as a private key; there are too many.
+    /// A text holds anything else, such as a private key, or there are too many keys.
     pub fn from_pem(texts: &[String]) -> Result<Self, String> {
         let mut keys = Vec::new();
         for text in texts {
@@ -65,22 +65,22 @@ impl KeySet {
         if keys.len() > KEYS_MAX { Err(format!("more than {KEYS_MAX} keys are given")) } else { Ok(Self(keys)) }
     }
 
-    /// From a JWK set. Keys of unknown types and keys for encryption are left out.
+    /// Parses a JWK set. Keys of unknown types and encryption keys are skipped.
     ///
     /// # Errors
-    /// It is no set, or has too many keys.
+    /// The document is not a JWK set, or has too many keys.
     pub fn from_jwks(document: &Value) -> Result<Self, String> {
-        let keys = document["keys"].as_array().ok_or("the answer is not a JWK set: it has no list `keys`")?;
+        let keys = document["keys"].as_array().ok_or("the response is not a JWK set: it has no list `keys`")?;
         if keys.len() > KEYS_MAX {
             return Err(format!("the JWK set has more than {KEYS_MAX} keys"));
         }
         Ok(Self(keys.iter().filter_map(key_from_jwk).collect()))
     }
 
-    /// Verifies the signature, and gives the claims.
+    /// Verifies the signature and returns the claims.
     ///
     /// # Errors
-    /// No key of the set made it.
+    /// No key in the set verifies the signature.
     pub fn verify(&self, token: &Jwt<'_>) -> Result<Claims, String> {
         let (id, algorithm) = (&token.header.kid, token.algorithm());
         let named = self.0.iter().filter(|key| id.is_none() || key.id.is_none() || key.id == *id);
