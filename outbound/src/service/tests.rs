@@ -9,6 +9,7 @@ use rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
+use crate::resolver;
 use crate::testing::{Action, Server};
 
 fn service_at(addresses: &str, authorities: Option<&str>) -> Service {
