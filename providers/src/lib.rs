@@ -1,8 +1,11 @@
-//! Other places where secrets stand: OpenBao, HashiCorp Vault, YAML files and folders of files. Each is asked in the same words
-//! ([`kv`]) and refuses in the same words ([`Fault`]). Whether somebody may ask is decided elsewhere.
+//! Clients for external secret stores: OpenBao, HashiCorp Vault, YAML files and directories of files.
+//!
+//! All share the types in [`kv`] and the error [`Fault`]. Authorisation is the caller's job.
 
 mod fault;
 #[cfg(test)]
+#[path = "../../outbound/src/testing.rs"]
+#[expect(dead_code, reason = "only the tests of `outbound` use all of the mock server")]
 mod testing;
 
 pub mod file;
@@ -12,10 +15,6 @@ mod folder;
 pub mod kv;
 
 mod only_version;
-
-pub mod outbound;
-
-pub mod s3;
 
 mod text;
 

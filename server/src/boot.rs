@@ -217,14 +217,6 @@ pub fn start(mut config: Config, dev: Option<&Dev>) -> Result<Running, BootError
     let audit_stream = audit_stream.map_err(|source| BootError::File { path: "thread".into(), source })?;
     let store_options = keyward_storage::Options::default();
     let store = Store::open(&config.data.join("state"), &store_options)?;
-    sys::restore::staging::clean(&store);
-    if !keyward_storage::compiled::is_compiled_for_speed()? {
-        tracing::warn!(
-            "concurrent reads are slow with this binary, and destroyed data may stay in the database file for \
-             longer: it was not built in a copy of Keyward's repository, \
-             whose .cargo/config.toml sets the SQLite compile options"
-        );
-    }
     let (generations, keys) = (Arc::new(Generations::default()), Arc::new(KeySlot::default()));
     *generations.repeats() = Remembered::of_state(&store.reader()?)?;
     generations.note_time(store.reader()?.newest()?);

@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use keyward_model::{Clock, Id};
-use keyward_node::config::{Backup, Location};
-use keyward_providers::s3::Bucket;
+use keyward_node::config::Backup;
+use keyward_node::config::Location;
+use keyward_outbound::s3::Bucket;
 
 pub use self::name::{EXTENSION, Name};
 

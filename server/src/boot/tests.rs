@@ -1,5 +1,6 @@
 //! Tests of complete servers over HTTP.
 
+use keyward_core::runtime::observer::Observed;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -125,10 +126,10 @@ fn time_is_monotonic_across_restart_and_snapshot_install() {
     assert_eq!(ask(running.app.config.listen.address, "", "POST", "sys/init", "{}").0, 200);
 
     let app = &running.app;
-    let (generations, outcomes) = (Arc::default(), Arc::new(Outcomes::new(Arc::clone(app.journal()), Arc::default())));
-    let (keys, sessions) = (Arc::default(), Arc::default());
+    let (generations, outcomes) = (Arc::default(), Outcomes::new(Arc::clone(app.journal()), Arc::default()));
+    let (keys, observed) = (Arc::default(), Observed::new(outcomes));
     let observer =
-        Applied::new(Arc::clone(&generations), keys, sessions, outcomes, Box::new(|error| panic!("{error}")));
+        Applied::new(Arc::clone(&generations), keys, observed, Box::new(|error| panic!("{error}")));
     keyward_raft::Observer::replaced(&observer, &app.store);
     drop(observer);
     assert!(generations.newest() >= ahead, "after a snapshot install");

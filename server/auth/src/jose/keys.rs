@@ -1,6 +1,7 @@
 //! Public keys from PEM or from a JWK set (RFC 7517), parsed once for each algorithm that they can verify.
 
 use aws_lc_rs::signature::{self as lc, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents, VerificationAlgorithm};
+use keyward_dpop::Jwk;
 use serde_json::Value;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo};
@@ -10,7 +11,7 @@ use super::token::{Claims, Jwt, decoded};
 use crate::text;
 use crate::text::quoted;
 
-/// Keys in a set.
+/// Maximum number of keys in a set.
 const KEYS_MAX: usize = 100;
 
 const RSA: [(&str, &RsaParameters); 6] = [
@@ -21,7 +22,7 @@ const RSA: [(&str, &RsaParameters); 6] = [
     ("PS384", &lc::RSA_PSS_2048_8192_SHA384),
     ("PS512", &lc::RSA_PSS_2048_8192_SHA512),
 ];
-/// Each with the name of its curve.
+/// Algorithm name, curve name and verifier.
 const CURVES: [(&str, &str, &dyn VerificationAlgorithm); 4] = [
     ("ES256", "P-256", &lc::ECDSA_P256_SHA256_FIXED),
     ("ES384", "P-384", &lc::ECDSA_P384_SHA384_FIXED),
@@ -29,7 +30,7 @@ const CURVES: [(&str, &str, &dyn VerificationAlgorithm); 4] = [
     ("EdDSA", "Ed25519", &lc::ED25519),
 ];
 
-/// Whether tokens may be signed with this algorithm. `none` and shared secrets never count.
+/// Whether tokens may be signed with this algorithm. `none` and HMAC are never allowed.
 pub fn is_algorithm(name: &str) -> bool {
     RSA.iter().any(|known| known.0 == name) || CURVES.iter().any(|known| known.0 == name)
 }
@@ -44,20 +45,20 @@ struct Key {
     verifiers: Verifiers,
 }
 
-/// One key by the names of its algorithms.
+/// One key, parsed for each algorithm that it supports.
 type Verifiers = Vec<(&'static str, ParsedPublicKey)>;
 
 impl KeySet {
-    /// From PEM texts of public keys or certificates.
+    /// Parses PEM public keys or certificates.
     ///
     /// # Errors
-    /// A text holds anything else, such as a private key; there are too many.
+    /// A text holds anything else, such as a private key, or there are too many keys.
     pub fn from_pem(texts: &[String]) -> Result<Self, String> {
         let mut keys = Vec::new();
         for text in texts {
             let text = text::pem(text);
             let found: Option<Vec<Key>> =
-                Pem::iter_from_buffer(text.as_bytes()).map(|pem| of_pem(&pem.ok()?)).collect();
+                Pem::iter_from_buffer(text.as_bytes()).map(|pem| key_from_pem(&pem.ok()?)).collect();
             keys.extend(found.filter(|found| !found.is_empty()).ok_or(
                 "data does not contain any valid public keys: give RSA of 2048 bits or more, ECDSA or Ed25519, as PEM",
             )?);
@@ -65,22 +66,22 @@ impl KeySet {
         if keys.len() > KEYS_MAX { Err(format!("more than {KEYS_MAX} keys are given")) } else { Ok(Self(keys)) }
     }
 
-    /// From a JWK set. Keys of unknown types and keys for encryption are left out.
+    /// Parses a JWK set. Keys of unknown types and encryption keys are skipped.
     ///
     /// # Errors
-    /// It is no set, or has too many keys.
+    /// The document is not a JWK set, or has too many keys.
     pub fn from_jwks(document: &Value) -> Result<Self, String> {
-        let keys = document["keys"].as_array().ok_or("the answer is not a JWK set: it has no list `keys`")?;
+        let keys = document["keys"].as_array().ok_or("the response is not a JWK set: it has no list `keys`")?;
         if keys.len() > KEYS_MAX {
             return Err(format!("the JWK set has more than {KEYS_MAX} keys"));
         }
-        Ok(Self(keys.iter().filter_map(of_jwk).collect()))
+        Ok(Self(keys.iter().filter_map(key_from_jwk).collect()))
     }
 
-    /// Verifies the signature, and gives the claims.
+    /// Verifies the signature and returns the claims.
     ///
     /// # Errors
-    /// No key of the set made it.
+    /// No key in the set verifies the signature.
     pub fn verify(&self, token: &Jwt<'_>) -> Result<Claims, String> {
         let (id, algorithm) = (&token.header.kid, token.algorithm());
         let named = self.0.iter().filter(|key| id.is_none() || key.id.is_none() || key.id == *id);
@@ -95,13 +96,13 @@ impl KeySet {
     }
 }
 
-fn of_pem(pem: &Pem) -> Option<Key> {
+fn key_from_pem(pem: &Pem) -> Option<Key> {
     let info = match SubjectPublicKeyInfo::from_der(&pem.contents) {
         Ok((_, info)) => info,
         Err(_) => pem.parse_x509().ok()?.tbs_certificate.subject_pki,
     };
     let verifiers = match info.parsed() {
-        Ok(PublicKey::RSA(key)) => of_rsa(key.modulus, key.exponent)?,
+        Ok(PublicKey::RSA(key)) => rsa_verifiers(key.modulus, key.exponent)?,
         _ => vec![
             CURVES.iter().find_map(|(name, _, curve)| Some((*name, ParsedPublicKey::new(*curve, info.raw).ok()?)))?,
         ],
@@ -109,26 +110,23 @@ fn of_pem(pem: &Pem) -> Option<Key> {
     Some(Key { id: None, verifiers })
 }
 
-fn of_jwk(jwk: &Value) -> Option<Key> {
+fn key_from_jwk(jwk: &Value) -> Option<Key> {
     if jwk["use"].as_str().is_some_and(|usage| usage != "sig") {
         return None;
     }
-    let number = |name: &str| decoded(jwk[name].as_str()?);
-    let on_curve = |point: Vec<u8>| {
-        let (name, _, curve) = CURVES.iter().find(|known| jwk["crv"] == known.1)?;
-        Some(vec![(*name, ParsedPublicKey::new(*curve, point).ok()?)])
-    };
-    let mut verifiers = match jwk["kty"].as_str()? {
-        "RSA" => of_rsa(&number("n")?, &number("e")?)?,
-        "EC" => on_curve([vec![4], number("x")?, number("y")?].concat())?,
-        "OKP" => on_curve(number("x")?)?,
-        _ => return None,
+    let mut verifiers = match Jwk::parse(|name| jwk[name].as_str().map(str::to_owned), decoded)? {
+        Jwk::Rsa { n, e } => rsa_verifiers(&n, &e)?,
+        key => {
+            let (curve, point) = key.point()?;
+            let (name, _, algorithm) = CURVES.iter().find(|known| known.1 == curve)?;
+            vec![(*name, ParsedPublicKey::new(*algorithm, point).ok()?)]
+        }
     };
     verifiers.retain(|(name, _)| jwk["alg"].as_str().is_none_or(|only| only == *name));
     Some(Key { id: jwk["kid"].as_str().map(str::to_owned), verifiers })
 }
 
-fn of_rsa(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {
+fn rsa_verifiers(modulus: &[u8], exponent: &[u8]) -> Option<Verifiers> {
     let [n, e] =
         [modulus, exponent].map(|number| number.iter().copied().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
     let parts = (2048..=8192).contains(&(n.len() * 8)).then_some(RsaPublicKeyComponents { n, e })?;

@@ -25,7 +25,7 @@ fn every_route_is_documented() {
     let paths = described["paths"].as_object().unwrap();
     let operations: usize = paths.values().map(|path| path.as_object().unwrap().len()).sum();
     let code =
-        [include_str!("secrets.rs"), include_str!("secrets/metadata.rs"), include_str!("secrets/bulk.rs")].concat();
+        [include_str!("secrets.rs"), include_str!("secrets/known.rs"), include_str!("secrets/several.rs")].concat();
     assert_eq!(operations, code.matches("#[utoipa::path(").count());
     assert!(!code.contains(".route("), "register routes with their OpenAPI description: `.routes(routes!(…))`");
     let page = include_str!("../../../../docs/reference/api-secrets.md");

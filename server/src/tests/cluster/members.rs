@@ -15,7 +15,7 @@ use crate::boot::{self, Running};
 use keyward_node::config::Config;
 use keyward_node::config::Listen;
 use keyward_node::config::Tls;
-use keyward_core::pipeline::pep::UNSETTLED_MIN;
+use keyward_core::pipeline::pep::life::UNSETTLED_MIN;
 use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
 use crate::tests::secrets::rewrap;

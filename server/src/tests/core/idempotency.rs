@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::jobs::repeats;
+use keyward_core::jobs::repeats;
 use crate::testing::{ask, on_a_node, request};
 
 /// Status and body of a write with an id.

@@ -1,4 +1,5 @@
-//! A connection. Whoever sends a request over it also moves its bytes: a task of its own would cost as much as the request.
+//! An HTTP/1 connection. The task that sends a request also drives it: a separate task would cost as much as the
+//! request.
 
 use std::future::{Future as _, poll_fn};
 use std::pin::{Pin, pin};
@@ -19,10 +20,10 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::address::Address;
-use super::{Outage, body, outage, resolver};
+use crate::address::Address;
+use crate::{Outage, body, outage, resolver};
 
-/// How long a connection may take to be made. With several addresses, another one has its turn after it.
+/// Connection timeout, after which the service's next address is tried.
 const CONNECT_MAX: Duration = Duration::from_millis(1500);
 
 /// TCP, or TLS over it.
@@ -31,25 +32,25 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 type Driver = http1::Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>;
 
-/// A connection over which one request is sent at a time.
-pub(super) struct Connection {
+/// A connection that carries one request at a time.
+pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     /// `None` once it is closed.
     driver: Option<Driver>,
-    /// When an answer last came.
-    pub(super) used: Instant,
+    /// The time at which the last request ended.
+    pub(crate) used: Instant,
 }
 
-/// What came over a connection.
-pub(super) struct Answer {
-    pub(super) status: StatusCode,
-    pub(super) headers: HeaderMap,
-    pub(super) body: SecretBytes,
+/// A response as received; it may be a redirect.
+pub(crate) struct Answer {
+    pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: SecretBytes,
 }
 
 impl Connection {
-    /// Connects to one of the addresses that the host has.
-    pub(super) async fn open(address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
+    /// Connects to the first reachable IP address of the host.
+    pub(crate) async fn open(address: &Address, tls: &Arc<ClientConfig>) -> Result<Self, Outage> {
         let opening = async {
             let places = resolver::resolve(address.host(), address.port()).await?;
             let each = CONNECT_MAX / u32::try_from(places.len()).unwrap_or(u32::MAX);
@@ -76,14 +77,15 @@ impl Connection {
         Ok(Self { sender, driver: Some(driver), used: Instant::now() })
     }
 
-    /// Whether another request can be sent. What the service did meanwhile is noticed here.
-    pub(super) fn is_open(&mut self) -> bool {
+    /// Whether another request can be sent. Polls the connection to detect that the peer closed it.
+    pub(crate) fn is_open(&mut self) -> bool {
         drive(&mut self.driver, &mut Context::from_waker(Waker::noop()));
         self.driver.is_some() && self.sender.is_ready()
     }
 
-    /// Sends a request and reads the whole answer, of at most `most` bytes. The error says whether the request was surely not sent.
-    pub(super) async fn ask(
+    /// Sends a request and reads the whole response, up to `bytes_max` bytes. The flag in the error is true if the
+    /// request was certainly not sent.
+    pub(crate) async fn ask(
         &mut self,
         request: http::Request<Full<Bytes>>,
         most: usize,
@@ -109,7 +111,7 @@ impl Connection {
     }
 }
 
-/// Moves what can be moved.
+/// Polls the connection for I/O, and drops the driver once the connection is closed.
 fn drive(driver: &mut Option<Driver>, context: &mut Context<'_>) {
     if driver.as_mut().is_some_and(|driver| Pin::new(driver).poll(context).is_ready()) {
         *driver = None;

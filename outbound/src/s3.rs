@@ -1,4 +1,4 @@
-//! A bucket of an S3-compatible store. `rusty-s3` signs the requests, and the [outbound client](crate::outbound) sends them.
+//! A bucket of an S3-compatible store. `rusty-s3` signs the requests, and the [`Service`] sends them.
 //!
 //! Every call blocks: use a bucket on a thread that runs no asynchronous tasks.
 
@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::Retryable as _;
 use http::{HeaderMap, Method, StatusCode};
 use keyward_model::{Clock, SecretBytes};
 use rusty_s3::actions::ListObjectsV2;
@@ -19,23 +20,23 @@ use url::{Position, Url};
 
 pub use self::credentials::Credentials;
 pub use self::transfer::{PART_BYTES, Upload};
-use crate::outbound::{Address, Outage, Request, Response, Service};
+use crate::{Address, Outage, Request, Response, Service};
 
 /// Time for one request with all its attempts, and the lifetime of its signature.
 const REQUEST_MAX: Duration = Duration::from_secs(300);
 /// Pauses before the second and the third attempt of a request.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
-/// Most pages of a listing, with up to 1,000 objects each.
+/// Maximum number of pages in a listing, with up to 1,000 objects each.
 const PAGES_MAX: usize = 100;
 
-/// How to reach a store.
+/// The connection settings of a store.
 #[derive(Debug)]
 pub struct Access {
     /// The URL of the store. Without one, the store is Amazon S3.
     pub endpoint: Option<String>,
     /// The region that requests are signed for.
     pub region: String,
-    /// Certificate authorities in PEM that are trusted beside those of the machine.
+    /// Certificate authorities in PEM that are trusted in addition to the system's.
     pub authorities: Option<String>,
     /// The access key.
     pub credentials: Credentials,
@@ -55,7 +56,7 @@ impl Bucket {
     /// Prepares requests to the bucket `name`. Nothing is sent yet.
     ///
     /// # Errors
-    /// No request may go to the endpoint, or the authorities cannot be read.
+    /// The endpoint is not allowed, or the authorities cannot be read.
     pub fn new(name: &str, access: Access, clock: Arc<dyn Clock>) -> io::Result<Self> {
         let unusable = |why| io::Error::other(format!("the S3 endpoint cannot be used: {why}"));
         let urls = urls(name, access.endpoint.as_deref(), &access.region).map_err(unusable)?;
@@ -66,10 +67,10 @@ impl Bucket {
         Ok(Self { urls, credentials: access.credentials.0, clock, service, runtime })
     }
 
-    /// Key and size in bytes of each object whose key is `prefix` followed by text without a slash.
+    /// Lists key and size in bytes of each object whose key is `prefix` followed by text without a slash.
     ///
     /// # Errors
-    /// The store does not answer, or refuses.
+    /// The store is unavailable or rejects the request.
     pub fn list(&self, prefix: &str) -> io::Result<Vec<(String, u64)>> {
         let mut action = self.urls.list_objects_v2(Some(&self.credentials));
         action.with_prefix(prefix);
@@ -88,7 +89,7 @@ impl Bucket {
     /// Deletes an object, if it exists.
     ///
     /// # Errors
-    /// The store does not answer, or refuses.
+    /// The store is unavailable or rejects the request.
     pub fn delete(&self, key: &str) -> io::Result<()> {
         self.send(&self.urls.delete_object(Some(&self.credentials), key), HeaderMap::new(), None).map(drop)
     }
@@ -100,28 +101,41 @@ impl Bucket {
         let method = Method::from_bytes(A::METHOD.to_str().as_bytes()).map_err(io::Error::other)?;
         let mut request = Request::new(method, path, headers, Instant::now() + REQUEST_MAX, PART_BYTES);
         if let Some(body) = body {
-            // Some stores demand the length of an empty body, too.
+            // Some stores require the length of an empty body, too.
             request.headers_mut().insert(http::header::CONTENT_LENGTH, body.len().into());
             request = request.with_body(SecretBytes::new(body));
         }
-        let outcome = self.runtime.block_on(async {
-            let mut pauses = RETRY_PAUSES.into_iter();
-            loop {
-                let outcome = self.service.send_now(&request).await;
-                match pauses.next() {
-                    Some(pause) if is_temporary(&outcome) => tokio::time::sleep(pause).await,
-                    _ => return outcome,
-                }
-            }
-        });
+        let attempt = || async {
+            let response = self.service.send_now(&request).await.map_err(Failure::Outage)?;
+            if response.status.is_success() { Ok(response) } else { Err(Failure::Status(response)) }
+        };
+        let outcome = self.runtime.block_on(attempt.retry(RETRY_PAUSES.into_iter()).when(Failure::is_temporary));
         let host = &self.urls.base_url()[Position::BeforeHost..Position::BeforePath];
-        match outcome {
-            Ok(response) if response.status.is_success() => Ok(response),
-            Ok(response) => Err(unexpected(&response)),
-            Err(Outage::Elsewhere) => {
-                Err(io::Error::other(format!("{host} redirects: check the region of the bucket")))
+        outcome.map_err(|failure| match failure {
+            Failure::Status(response) => unexpected(&response),
+            Failure::Outage(Outage::Elsewhere) => {
+                io::Error::other(format!("{host} redirects: check the region of the bucket"))
             }
-            Err(outage) => Err(io::Error::other(format!("the store {host} is not available: {}", outage.text()))),
+            Failure::Outage(outage) => {
+                io::Error::other(format!("the store {host} is not available: {}", outage.text()))
+            }
+        })
+    }
+}
+
+/// A failed attempt to send a request.
+enum Failure {
+    /// The response has an error status.
+    Status(Response),
+    /// There is no usable response.
+    Outage(Outage),
+}
+
+impl Failure {
+    fn is_temporary(&self) -> bool {
+        match self {
+            Self::Status(response) => matches!(response.status.as_u16(), 408 | 429 | 500 | 502..=504),
+            Self::Outage(outage) => matches!(outage, Outage::Unreachable | Outage::UnknownName | Outage::Closed),
         }
     }
 }
@@ -135,14 +149,7 @@ fn urls(name: &str, endpoint: Option<&str>, region: &str) -> Result<rusty_s3::Bu
     let endpoint = endpoint.map_or_else(|| format!("https://s3.{region}.amazonaws.com"), str::to_owned);
     Address::parse(&endpoint, false)?;
     let endpoint = Url::parse(&endpoint).map_err(|_| "it is not a URL")?;
-    rusty_s3::Bucket::new(endpoint, style, name.to_owned(), region.to_owned()).map_err(|_| "no bucket has such a name")
-}
-
-fn is_temporary(outcome: &Result<Response, Outage>) -> bool {
-    match outcome {
-        Ok(response) => matches!(response.status.as_u16(), 408 | 429 | 500 | 502..=504),
-        Err(outage) => matches!(outage, Outage::Unreachable | Outage::UnknownName | Outage::Closed),
-    }
+    rusty_s3::Bucket::new(endpoint, style, name.to_owned(), region.to_owned()).map_err(|_| "the bucket name is invalid")
 }
 
 fn text(response: &Response) -> &str {
@@ -170,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_url_of_a_bucket_depends_on_the_store() {
+    fn bucket_url_depends_on_endpoint_and_name() {
         let url = |name, endpoint, region| urls(name, endpoint, region).map(|urls| urls.base_url().to_string());
         assert_eq!(url("b", None, "eu-west-1").unwrap(), "https://b.s3.eu-west-1.amazonaws.com/");
         assert_eq!(url("a.b", None, "eu-west-1").unwrap(), "https://s3.eu-west-1.amazonaws.com/a.b/");
