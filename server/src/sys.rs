@@ -26,9 +26,8 @@ pub mod tools;
 
 pub mod wrapping;
 
-use keyward_core::pipeline::endpoint::{Endpoint, Engine, Told};
+use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::tables::engine::Stands;
-use keyward_model::event::EventKind;
 use keyward_policy::Operation;
 
 /// The engine that serves all paths under `sys/`.

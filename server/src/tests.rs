@@ -2,6 +2,6 @@
 
 mod auth;
 mod backup;
-mod cluster;
+pub(crate) mod cluster;
 mod core;
 mod secrets;

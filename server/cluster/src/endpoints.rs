@@ -377,7 +377,6 @@ fn change(error: ChangeError) -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
 
     use super::*;
 

@@ -69,6 +69,7 @@ pub struct Standing {
     pub peers: BTreeSet<String>,
     /// Its current or future Raft ID.
     pub number: u64,
+    /// How far the node is in joining or forming a cluster.
     pub stage: Stage,
     /// Whether it has a leader and, if it is the leader itself, is unsealed.
     pub is_led: bool,
@@ -76,6 +77,7 @@ pub struct Standing {
 
 /// A peer's status and the still open connection to it.
 pub struct Peer {
+    /// The status that the peer reported.
     pub standing: Standing,
     stream: TlsStream<TcpStream>,
 }
@@ -149,6 +151,7 @@ impl Discovery {
         *self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Sets the stage that this node reports to its peers.
     pub fn set_stage(&self, stage: Stage) {
         *self.stage.lock().unwrap_or_else(PoisonError::into_inner) = stage;
     }
@@ -187,6 +190,7 @@ impl Discovery {
         self.joined.subscribe()
     }
 
+    /// Records that this node has joined a cluster.
     pub fn note_joined(&self) {
         self.joined.send_replace(true);
     }

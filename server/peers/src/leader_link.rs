@@ -19,6 +19,7 @@ const DIAL_AGAIN_AFTER: Duration = Duration::from_millis(250);
 const LINK_SILENCE: Duration = Duration::from_secs(1);
 /// HTTP/2 flow control windows per connection and per request.
 pub const LINK_WINDOW_BYTES: u32 = 8 << 20;
+/// The HTTP/2 flow control window of one forwarded request.
 pub const REQUEST_WINDOW_BYTES: u32 = 1 << 20;
 
 /// Sends requests over a link.

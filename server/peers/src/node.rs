@@ -350,6 +350,7 @@ impl Cluster {
         self.closed.load(Ordering::Relaxed)
     }
 
+    /// Records that the node port was closed.
     pub fn note_closed(&self) {
         self.closed.fetch_add(1, Ordering::Relaxed);
     }

@@ -1,18 +1,17 @@
 //! Tests of complete servers over HTTP.
 
-use keyward_core::runtime::observer::Observed;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
+use keyward_core::runtime::observer::Observed;
+use keyward_core::tables::mounts::Closed;
+use keyward_node::config::{Listen, SealKind, Tls};
+use keyward_state::Draft;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::tests::cluster::members::until;
-use keyward_node::config::Listen;
-use keyward_node::config::SealKind;
-use keyward_node::config::Tls;
-use keyward_core::tables::mounts::Closed;
 
 pub(crate) fn config(folder: &Path) -> Config {
     let listen = Listen { address: ([127, 0, 0, 1], 0).into(), tls: Tls::Plain, workers: 1, ..Listen::default() };
@@ -128,8 +127,7 @@ fn time_is_monotonic_across_restart_and_snapshot_install() {
     let app = &running.app;
     let (generations, outcomes) = (Arc::default(), Outcomes::new(Arc::clone(app.journal()), Arc::default()));
     let (keys, observed) = (Arc::default(), Observed::new(outcomes));
-    let observer =
-        Applied::new(Arc::clone(&generations), keys, observed, Box::new(|error| panic!("{error}")));
+    let observer = Applied::new(Arc::clone(&generations), keys, observed, Box::new(|error| panic!("{error}")));
     keyward_raft::Observer::replaced(&observer, &app.store);
     drop(observer);
     assert!(generations.newest() >= ahead, "after a snapshot install");

@@ -13,12 +13,11 @@ use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::SendRequest;
 use keyward_backup::format;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::grants::present;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::pep::Elsewhere;
 use keyward_core::pipeline::route::Route;
-use keyward_core::request::Request;
 use keyward_core::request::evidence::Evidence;
+use keyward_core::request::{GRANT_HEADER, Request};
 use keyward_core::runtime::node_call::NOT_LEADER;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::{idempotency, node_call};
@@ -54,7 +53,7 @@ const SECRETS: [HeaderName; 6] = [
     header::AUTHORIZATION,
     HeaderName::from_static("dpop"),
     HeaderName::from_static("x-vault-mfa"),
-    HeaderName::from_static(present::FIELD),
+    HeaderName::from_static(GRANT_HEADER),
 ];
 /// The client's address, as seen by the forwarding node.
 pub(crate) const CLIENT: HeaderName = HeaderName::from_static("x-keyward-client");

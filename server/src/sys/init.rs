@@ -14,7 +14,6 @@ use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
 use keyward_node::config::SealKind;
 use keyward_node::key_file;
-use keyward_policy::Operation;
 use keyward_state::seal::{self, NewSeal, OpenError, OpenedKeys, SealName, Seals};
 use keyward_wire::answer::Answer;
 use serde_json::json;
@@ -233,7 +232,9 @@ async fn seal_now(context: &Context<'_>) -> Result<Answer, Refusal> {
     let worker = context.worker;
     if worker.app.barrier.is_sealed() {
         let may_open = || {
-            Refusal::Unavailable("this node is asking its peers to unseal it: stop it, or seal it once it is unsealed".into())
+            Refusal::Unavailable(
+                "this node is asking its peers to unseal it: stop it, or seal it once it is unsealed".into(),
+            )
         };
         return if asker::may_ask(worker) { Err(may_open()) } else { Ok(Answer::no_content()) };
     }

@@ -4,5 +4,5 @@ mod endpoints;
 mod generate_root;
 mod heads;
 mod key_rotation;
-mod members;
+pub(crate) mod members;
 mod unseal;

@@ -18,7 +18,7 @@ pub(super) const PASSWORD_BYTES_MAX: usize = 4096;
 
 /// A user.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct User {
+pub struct User {
     /// The password hash, in the form of [`PasswordHash::text`].
     password: String,
     /// Settings of the user's tokens.
@@ -45,7 +45,7 @@ impl User {
     }
 
     /// Returns the password hash.
-    pub(super) fn password(&self) -> PasswordHash {
+    pub fn password(&self) -> PasswordHash {
         PasswordHash::from_text(self.password.clone())
     }
 

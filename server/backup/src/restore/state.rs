@@ -117,6 +117,7 @@ pub(super) async fn restore(context: &Context<'_>, target: Target) -> Result<Ans
     Ok(Answer::bare(200, &body))
 }
 
+/// Checks that this node may be restored into.
 pub fn demand_target(worker: &Worker, target: Target) -> Result<(), Refusal> {
     if target == Target::Uninitialised && seal::installation(worker.reader())?.is_some() {
         return Err(Refusal::malformed(

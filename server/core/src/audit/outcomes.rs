@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keyward_audit::{Batch, Journal, JournalError};
 use keyward_model::event::LogPlace;
-use sha2::Digest as _;
 
 use crate::error::failure::Failure;
 /// Most bytes of records that may be pending. Exceeds the records of all commands that a leader can accept before it

@@ -1,31 +1,21 @@
 //! The fields of an audit record, collected while a request is handled.
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::net::IpAddr;
-use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::sync::Arc;
 use std::time::Instant;
 
-use keyward_audit::{Batch, Journal, JournalError};
 use keyward_cedar::{Action, Decision};
-use keyward_model::event::{
-    Auth, Details, Event, EventKind, EventOutcome, GrantUse, LogPlace, ObjectChange, Subject, Ulid,
-};
+use keyward_model::event::{Auth, Details, Event, EventKind, EventOutcome, GrantUse, ObjectChange, Subject, Ulid};
 use keyward_model::{Entropy, Id, Timestamp};
 use keyward_policy::grant::Grant;
 use keyward_state::keys::Keys;
-use keyward_state::{Barrier, Committed, Draft};
-use sha2::Digest as _;
+use keyward_state::{Barrier, Draft};
 
 use crate::audit::denial::Refused;
 use crate::audit::references::References;
 use crate::audit::token_name::SessionName;
 use crate::error::Refusal;
-use crate::error::failure::Failure;
 use crate::formats;
 use crate::request::Progress;
 use crate::request::question::{Question, Wanted};

@@ -11,7 +11,6 @@ use std::task::{Poll, Waker};
 use keyward_audit::{Batch, Journal, JournalError};
 use keyward_model::event::Event;
 use keyward_state::Committed;
-use sha2::Digest as _;
 
 use crate::error::Refusal;
 use crate::error::failure::Failure;

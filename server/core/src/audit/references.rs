@@ -1,9 +1,8 @@
 //! Keyed references, derived from canonical URIs, that identify secrets and policies in the audit.
 
 use keyward_model::SecretUri;
-use keyward_model::secret_uri::{Form, escape, is_alias, unescape};
+use keyward_model::secret_uri::{Form, escape, unescape};
 use keyward_state::keys::Keys;
-use keyward_wire::fields::Params;
 
 /// The URI prefix of secrets created by this server. Others use the scheme of their mount.
 pub const SECRETS: &str = "keyward+kv2://";

@@ -15,20 +15,17 @@ pub mod why;
 
 pub mod refused;
 
-use std::borrow::Cow;
-
 use keyward_cedar::{
     Action, Attributes, Circumstances, Decision, Effect, Obligation, Place, Principal, Resource, RuleSet, Sender, Terms,
 };
 use keyward_model::event::Ulid;
 use keyward_model::secret_uri::{Selector, escape, unescape};
 use keyward_model::{Id, SecretUri, Timestamp};
-use keyward_policy::{Acl, Ask, Operation, Parameters, Verdict};
+use keyward_policy::{Acl, Ask, Operation, Verdict};
 pub(crate) use principal::principal;
-use serde_json::{Value, json};
 
 use crate::audit::denial::Outcome;
-use crate::error::{Problem, Refusal};
+use crate::error::Refusal;
 use crate::identity::token::Session;
 use crate::request::question::Question;
 use crate::request::{Face, Request};

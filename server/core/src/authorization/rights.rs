@@ -1,17 +1,16 @@
 //! A caller's rights: the single entry point for permission checks.
 
-use crate::audit::denial::Outcome;
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
 
-use keyward_cedar::{Principal, Sender};
+use keyward_cedar::Sender;
 use keyward_policy::{Acl, Ask, Deciding, KeysFilter, Operation, Parameters, Subject, Verdict};
 use serde_json::{Map, Value};
 
+use crate::audit::denial::Outcome;
 use crate::authorization::decision;
 use crate::authorization::decision::Others;
 use crate::error::Refusal;
-use crate::identity::subjects::identity::Identity;
 use crate::identity::token::{Compiled, Session};
 use crate::request::Request;
 use crate::request::question::Question;

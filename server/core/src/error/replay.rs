@@ -3,7 +3,6 @@
 use keyward_model::{Id, Timestamp};
 use keyward_wire::answer::{Answer, Envelope, Form};
 use serde::{Deserialize, Serialize};
-use sha2::Digest as _;
 /// Size limit of a stored response. Longer ones are not stored.
 const ANSWER_BYTES_MAX: usize = 4096;
 

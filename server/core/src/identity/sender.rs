@@ -7,14 +7,12 @@ pub mod address;
 
 pub mod proofs;
 
-use std::cell::{OnceCell, RefCell};
-use std::rc::Rc;
+use std::cell::RefCell;
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use keyward_dpop::{Expected, Failure, Url, verify};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use keyward_dpop::{Expected, Failure, verify};
 use keyward_model::event::EventKind;
-use keyward_policy::grant::Grant;
 use keyward_wire::answer::Answer;
 
 pub use self::address::address;
@@ -23,8 +21,8 @@ use crate::audit::record::Facts;
 use crate::audit::token_name::SessionName;
 use crate::error::{Problem, Refusal};
 use crate::identity::sender::proofs::Proofs;
+use crate::request::Request;
 use crate::request::evidence::{Evidence, PROOF, Sender, authorizations};
-use crate::request::{Request, proven_token};
 use crate::runtime::worker::Worker;
 
 /// The response header with the nonce for the next proofs.
@@ -120,35 +118,38 @@ impl std::fmt::Debug for Evidence {
 
 #[cfg(test)]
 mod tests {
-use super::*;
+    use http::Method;
 
-fn fields(fields: &[(&'static str, &str)]) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    for (name, value) in fields {
-        headers.append(*name, value.parse().unwrap());
-    }
-    headers
-}
+    use super::*;
 
-#[test]
-fn proof_requires_exactly_one_token() {
-    for (sent, token) in [
-        (&[("authorization", "DPoP a"), ("dpop", "p")][..], Some("a")),
-        (&[("authorization", "DPoP a"), ("x-vault-token", "")], Some("a")),
-        (&[("authorization", "DPoP a"), ("x-vault-token", "a")], None),
-        (&[("authorization", "DPoP a"), ("authorization", "DPoP a")], None),
-        (&[("authorization", "Bearer a"), ("authorization", "DPoP a")], None),
-        (&[("authorization", "DPoP a"), ("authorization", "Basic a")], None),
-        (&[("authorization", "Bearer a"), ("dpop", "p")], None),
-        (&[("x-vault-token", "a"), ("dpop", "p")], None),
-        (&[("dpop", "p")], None),
-    ] {
-        let headers = fields(sent);
-        assert!(Evidence::find(&Method::GET, &headers, || None).is_some(), "{sent:?}");
-        assert_eq!(one_token(&headers).ok(), token, "{sent:?}");
+    fn fields(fields: &[(&'static str, &str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in fields {
+            headers.append(*name, value.parse().unwrap());
+        }
+        headers
     }
-    for sent in [&[][..], &[("x-vault-token", "a")], &[("authorization", "Bearer a"), ("authorization", "Basic a")]] {
-        assert!(Evidence::find(&Method::GET, &fields(sent), || None).is_none(), "{sent:?}");
+
+    #[test]
+    fn proof_requires_exactly_one_token() {
+        for (sent, token) in [
+            (&[("authorization", "DPoP a"), ("dpop", "p")][..], Some("a")),
+            (&[("authorization", "DPoP a"), ("x-vault-token", "")], Some("a")),
+            (&[("authorization", "DPoP a"), ("x-vault-token", "a")], None),
+            (&[("authorization", "DPoP a"), ("authorization", "DPoP a")], None),
+            (&[("authorization", "Bearer a"), ("authorization", "DPoP a")], None),
+            (&[("authorization", "DPoP a"), ("authorization", "Basic a")], None),
+            (&[("authorization", "Bearer a"), ("dpop", "p")], None),
+            (&[("x-vault-token", "a"), ("dpop", "p")], None),
+            (&[("dpop", "p")], None),
+        ] {
+            let headers = fields(sent);
+            assert!(Evidence::find(&Method::GET, &headers, || None).is_some(), "{sent:?}");
+            assert_eq!(one_token(&headers).ok(), token, "{sent:?}");
+        }
+        for sent in [&[][..], &[("x-vault-token", "a")], &[("authorization", "Bearer a"), ("authorization", "Basic a")]]
+        {
+            assert!(Evidence::find(&Method::GET, &fields(sent), || None).is_none(), "{sent:?}");
+        }
     }
-}
 }

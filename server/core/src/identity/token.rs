@@ -28,14 +28,12 @@ use keyward_state::{Columns, Draft, Opened};
 use keyward_wire::cidr;
 pub use revoke::{adopt, revoke_of_method, revoke_one, revoke_some, revoke_tree};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use crate::audit::token_name::SessionName;
 use crate::error::Refusal;
 use crate::identity::subjects::identity::Identity;
 use crate::runtime::copies::Copies;
 use crate::runtime::worker::Worker;
-use crate::tables::policies;
 
 /// Length of the random part of a token, an accessor and a lease id.
 pub const RANDOM_CHARS: usize = 24;

@@ -4,12 +4,10 @@
 //! which node runs it, and whether it writes. An [`Engine`] groups the endpoints of a mount type.
 
 use std::any::Any;
-use std::borrow::Cow;
 use std::fmt;
 use std::future::ready;
-use std::pin::Pin;
 
-use keyward_cedar::{Action, Attributes};
+use keyward_cedar::Action;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, SecretUri, Table};
 use keyward_node::config::Listen;

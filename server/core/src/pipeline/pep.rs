@@ -38,12 +38,10 @@ use keyward_policy::{KeysFilter, Operation};
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Params;
 
-pub use self::life::confirm;
-pub use self::life::{Elsewhere, enforce, led_term, refuse, refuse_mount, turn_away};
+pub use self::life::{Elsewhere, confirm, enforce, led_term, refuse, refuse_mount, turn_away};
 pub use self::verdict::judge;
 use crate::audit::record::Facts;
 use crate::audit::recorder::Receipt;
-use crate::audit::references;
 use crate::authorization::secret::VersionSelector;
 use crate::error::{Problem, Refusal};
 use crate::identity::sender;
@@ -417,7 +415,7 @@ pub fn demand_operator(context: &Context<'_>) -> Result<(), Refusal> {
         Some(token) => worker.session(token)?.ok_or(Refusal::Unauthenticated)?,
         None => return Err(Refusal::Unauthenticated),
     };
-    context.note(|facts| facts.token = Some(std::sync::Arc::clone(&session.name)));
+    context.note(|facts| facts.token = Some(Arc::clone(&session.name)));
     if !session.token.admits(context.request.source) {
         return Err(Refusal::Unauthenticated);
     }

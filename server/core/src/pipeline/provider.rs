@@ -11,7 +11,7 @@ use keyward_providers::Fault;
 use keyward_providers::kv::{Change, Changed, Metadata, Value, Which};
 
 pub use self::elsewhere::{Elsewhere, Settled};
-use crate::error::{Problem, Refusal};
+use crate::error::Refusal;
 use crate::request::Reply;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;

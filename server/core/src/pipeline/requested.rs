@@ -1,8 +1,6 @@
 //! The authorization for the request that the enforcement point permitted. The operation is read from the request, so a handler
 //! cannot supply another version or payload.
 
-use std::borrow::Cow;
-
 use keyward_cedar::Action;
 use keyward_kv::{Expected, MetadataChange, Verb, cas_parameter, to_stored};
 use keyward_model::SecretBytes;

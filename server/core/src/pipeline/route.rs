@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use keyward_model::event::EventKind;
-use keyward_policy::Operation;
 
 use crate::audit::record::Facts;
 use crate::error::Refusal;
-use crate::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Runs};
+use crate::pipeline::endpoint::{Act, Endpoint, Engine, Runs};
 use crate::pipeline::registry::Registry;
 use crate::request::{Face, Request};
 use crate::runtime::worker::Worker;

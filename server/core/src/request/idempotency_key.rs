@@ -1,7 +1,5 @@
 //! The `Idempotency-Key` header.
 
-use sha2::Digest as _;
-
 use crate::error::Refusal;
 /// Longest key, in bytes.
 const ID_BYTES_MAX: usize = 128;
@@ -27,5 +25,20 @@ impl CallersId {
 impl std::fmt::Debug for CallersId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("IdempotencyKey").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_1_to_128_visible_ascii_characters() {
+        for fine in ["1", "6f1d…".trim_end_matches('…'), &"x".repeat(128), "\"quoted\""] {
+            assert!(CallersId::read(fine.as_bytes()).is_ok(), "{fine}");
+        }
+        for bad in ["", "a b", "a\tb", "ä", &"x".repeat(129)] {
+            assert!(CallersId::read(bad.as_bytes()).is_err(), "{bad}");
+        }
     }
 }

@@ -1,40 +1,21 @@
 //! The state that all workers of a node share.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
-use std::io;
-use std::rc::{Rc, Weak};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use arc_swap::ArcSwapOption;
 use keyward_audit::Journal;
-use keyward_crypto::Keyring;
-use keyward_model::event::{EventOutcome, LogPlace};
-use keyward_model::{Change, Command, Outcome, Table, Timestamp};
+use keyward_model::Timestamp;
 use keyward_node::config::{Config, Tls};
 use keyward_node::limits::Gate;
 use keyward_node::metrics::{Count, Decisions, Traffic};
 use keyward_node::tls::Acceptor;
 use keyward_peers::Cluster;
-use keyward_peers::leader_link::LeaderLink;
-use keyward_policy::Policy;
-use keyward_state::error::storage;
-use keyward_state::idempotency::Remembered;
-use keyward_state::keys::KeySlot;
-use keyward_state::{Barrier, Committed, Draft, Generations, ThreadReader, seal};
-use keyward_storage::{Position, Reader, Store};
-use tokio::sync::{Semaphore, watch};
+use keyward_state::{Barrier, seal};
+use keyward_storage::Store;
 
-use super::pause;
 use crate::audit::outcomes::Outcomes;
-use crate::audit::record::{Facts, Others};
-use crate::audit::recorder::{Receipt, Recorder};
 use crate::audit::stream::AuditStream;
 use crate::error::Refusal;
 use crate::error::failure::Failure;
-use crate::formats;
-use crate::runtime::copies::Copies;
-use crate::runtime::detached::Begun;
 use crate::runtime::events::Events;
 use crate::runtime::observer::Observed;
 use crate::runtime::state::{NodeState, NodeStates};
@@ -185,6 +166,11 @@ impl App {
     /// Stops the node with this reason.
     pub fn fail(&self, why: &str) {
         self.failure.stop(why);
+    }
+
+    /// Whether [`App::fail`] was called.
+    pub fn has_failed(&self) -> bool {
+        self.failure.happened()
     }
 
     /// Seals the node, dropping its keys and decrypted caches.

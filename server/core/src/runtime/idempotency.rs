@@ -8,8 +8,6 @@ use keyward_crypto::Keyring;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::idempotency::CALLER_BYTES;
 use keyward_state::{Columns, Draft, Opened};
-use keyward_wire::answer::{Answer, Envelope, Form};
-use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::error::replay::{Done, Kept};

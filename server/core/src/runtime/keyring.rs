@@ -135,12 +135,10 @@ fn uncopied(error: &CryptoError) -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
 
     use keyward_model::{Id, SeededEntropy};
 
     use super::*;
-    use crate::audit::record::Facts;
 
     #[test]
     fn rotates_old_epoch_unless_disabled() {

@@ -2,7 +2,6 @@
 
 mod limiter;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

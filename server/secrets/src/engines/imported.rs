@@ -2,7 +2,6 @@
 
 use keyward_api::import::Hidden;
 use keyward_core::audit::record::Facts;
-use keyward_core::audit::references;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::import::{At, Change, Given, Importer, Prepared};
 use keyward_kv::to_stored;

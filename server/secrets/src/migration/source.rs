@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use keyward_cedar::Action;
 use keyward_core::audit::record::Facts;
-use keyward_core::audit::references;
 use keyward_core::authorization::secret::{
     Authorization, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, SecretOperation, VersionSelector,
 };

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use keyward_core::audit::references;
 use keyward_core::authorization::secret::{Authorizer, Read, ReadMetadata, Reason, VersionSelector};
 use keyward_core::error::Refusal;
 use keyward_core::runtime::events::change::{ChangedSecret, Heard};

@@ -1,9 +1,12 @@
 use std::rc::Rc;
 
-use keyward_core::identity::token::imported::tests::long;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use keyward_core::identity::token::reaper;
 use keyward_core::runtime::worker::Worker;
 use serde_json::{Value, json};
+use sha2::Sha256;
 
 use crate::testing::{ask, on_a_node, records};
 
@@ -231,4 +234,12 @@ fn rejected_update_is_flagged_as_outdated() {
             assert_eq!(answer["data"]["items"][0]["outdated"], outdated, "{answer}");
         }
     });
+}
+
+/// The long form of the token `stored`, signed with `key`: Vault's protobuf message in base64.
+fn long(stored: &str, key: &str) -> String {
+    let field = |tag: u8, bytes: &[u8]| [&[tag, u8::try_from(bytes.len()).unwrap()], bytes].concat();
+    let signed = [field(0x0a, stored.as_bytes()), vec![0x10, 0xac, 0x02]].concat();
+    let mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).unwrap().chain_update(&signed).finalize().into_bytes();
+    format!("hvs.{}", URL_SAFE_NO_PAD.encode([vec![0x08, 1], field(0x12, &mac), field(0x1a, &signed)].concat()))
 }

@@ -17,7 +17,6 @@ use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::{Left, Steps, Workflow};
 use keyward_core::tables::ledger;
 use keyward_core::tables::mounts::{Closed, Mount, decode, facts_of_server, key_of, put};
-use keyward_model::event::EventKind;
 use keyward_model::{Id, Table};
 use keyward_secrets::engines::kv2;
 use keyward_secrets::migration;

@@ -1,20 +1,6 @@
 use std::rc::Rc;
 
-use keyward_auth::token::roles::*;
-use keyward_core::error::Refusal;
-use keyward_core::formats;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, unknown_form};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::event::EventKind;
-use keyward_model::{Id, SecretBytes, Table};
-use keyward_policy::Operation;
-use keyward_state::error::storage;
-use keyward_state::tree::Tree;
-use keyward_state::{Columns, Draft};
-use keyward_wire::answer::Answer;
-use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
 use crate::testing::{ask, on_a_node};

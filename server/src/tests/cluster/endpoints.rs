@@ -1,29 +1,8 @@
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use keyward_cluster::endpoints::*;
-use keyward_cluster::members::keeps_up;
-use keyward_cluster::rotation::Phase;
-use keyward_cluster::{invitation, renewal, rotation};
-use keyward_core::error::Refusal;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, SYS_WRITE, Told};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::Id;
-use keyward_node::build;
-use keyward_node::config::{is_loopback, is_node_name};
-use keyward_node::identity::raft_id;
-use keyward_peers::authority::Authority;
-use keyward_peers::rows;
-use keyward_peers::rows::NodeRow;
-use keyward_peers::token::TTL_S_MAX;
-use keyward_policy::Operation;
-use keyward_raft::{Candidacy, ChangeError, Member, Role};
-use keyward_state::{Draft, seal};
-use keyward_wire::answer::Answer;
-use serde_json::{Value, json};
+use keyward_raft::{Member, Role};
 
-use crate::sys::init;
 use crate::testing::{ask, on_a_node};
 
 #[test]
@@ -43,6 +22,3 @@ fn nobody_gets_a_vote_that_cannot_be_recorded_before() {
     });
 }
 
-fn voter(node: u64, heard_ms: Option<u64>) -> Member {
-    Member { node, address: String::new(), role: Role::Voter, matched: None, heard_ms }
-}

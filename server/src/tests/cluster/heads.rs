@@ -1,21 +1,9 @@
-use std::time::Duration;
-
-use bytes::Bytes;
-use keyward_audit::{AuditKey, Durability, Journal, JournalError, Options, SignedHead};
+use keyward_audit::{AuditKey, Durability, Journal, Options, SignedHead};
 use keyward_cluster::heads::*;
 use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
-use keyward_core::runtime::node_call;
-use keyward_core::runtime::node_call::{NOT_LEADER, NodeCall, Told};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::{Id, Secret, SeededEntropy, Table, Timestamp};
-use keyward_peers::rows;
-use keyward_state::error::storage;
-use keyward_state::{Columns, Draft, StateError};
-use keyward_storage::Reader;
-use serde::{Deserialize, Serialize};
+use keyward_model::{Id, Secret, SeededEntropy, Timestamp};
 use tempfile::TempDir;
-use tokio::time::{Instant, timeout};
 
 use crate::testing::on_a_node;
 
@@ -77,7 +65,7 @@ fn a_node_compares_its_stream_before_it_gives_a_head() {
         assert_eq!(remembered.stream, worker.app.journal().stream());
         assert_eq!(given(worker, node, &remembered).await, Ok(()));
         assert_eq!(give(worker, &mut Progress::default()).await, Ok(None));
-        assert!(worker.app.failure.happened());
+        assert!(worker.app.has_failed());
     });
 }
 

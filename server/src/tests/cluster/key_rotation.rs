@@ -1,11 +1,4 @@
-use std::cell::RefCell;
-
 use keyward_cluster::jobs::key_rotation::*;
-use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
-use keyward_core::runtime::keyring::{Rotated, Settings};
-use keyward_core::runtime::worker::Worker;
-use keyward_model::event::EventKind;
 
 use crate::testing::{ask, on_a_node};
 

@@ -1,24 +1,17 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::mem::take;
 use std::rc::Rc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_core::audit::record::Facts as Recorded;
 use keyward_core::audit::token_name::SessionName;
-use keyward_core::error::Refusal;
-use keyward_core::formats;
 use keyward_core::identity::token::batch::*;
 use keyward_core::identity::token::{Origin, Token, TokenKind};
 use keyward_core::runtime::worker::Worker;
-use keyward_crypto::Keyring;
-use keyward_model::{Clock as _, Id, Secret, SeededEntropy, Table, Timestamp};
+use keyward_model::{Clock as _, Id, SeededEntropy, Table};
 use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
 use keyward_state::Draft;
 use keyward_state::tenant::Tenant;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::testing::{ask, on_a_node, records};

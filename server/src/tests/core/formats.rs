@@ -4,17 +4,10 @@ use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
 use keyward_core::formats::*;
 use keyward_core::runtime::worker::Worker;
-use keyward_crypto::Keyring;
-use keyward_model::Table;
 use keyward_node::build;
 use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
-use keyward_state::draft::open;
-use keyward_state::error::storage;
-use keyward_state::tenant::Tenant;
-use keyward_state::{Columns, Draft};
-use keyward_storage::Reader;
-use serde::{Deserialize, Serialize};
+use keyward_state::Draft;
 
 use crate::testing::on_a_node;
 

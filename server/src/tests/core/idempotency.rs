@@ -1,20 +1,16 @@
 use std::rc::Rc;
 
 use keyward_core::error::{Problem, Refusal};
+use keyward_core::jobs::repeats;
 use keyward_core::pipeline::pep;
-use keyward_core::request::{Face, Request};
+use keyward_core::request::Face;
+use keyward_core::request::idempotency_key::CallersId;
 use keyward_core::runtime::idempotency::*;
 use keyward_core::runtime::worker::Worker;
-use keyward_crypto::Keyring;
 use keyward_model::{Change, Id, Row, Table, Timestamp};
-use keyward_state::idempotency::{CALLER_BYTES, KEPT_MAX, KEPT_MAX_OF_ONE, Remembered};
-use keyward_state::{Columns, Draft, Opened};
-use keyward_wire::answer::{Answer, Envelope, Form};
-use serde::{Deserialize, Serialize};
+use keyward_state::idempotency::{KEPT_MAX, KEPT_MAX_OF_ONE, Remembered};
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 
-use keyward_core::jobs::repeats;
 use crate::testing::{ask, on_a_node, request};
 
 /// Status and body of a write with an id.
@@ -239,7 +235,8 @@ fn whoever_may_only_create_is_told_that_it_was_done() {
 #[test]
 fn only_some_answers_say_what_became_of_the_first() {
     on_a_node(async |worker, _| {
-        let done = Done { digest: [0; 32], request: [0; 16], at: Timestamp(0), version: Some(2), answer: None };
+        let stored = json!({ "digest": vec![0; 32], "request": vec![0; 16], "at": Timestamp(0), "version": 2 });
+        let done = serde_json::from_value(stored).unwrap();
         let repeated = Refusal::Repeated(Box::new(done));
         for face in [Face::Compatible, Face::Native] {
             let mut asked = request(worker, "root", "PUT", "secret/data/s", "{}");
@@ -285,14 +282,4 @@ fn a_wrapped_answer_comes_wrapped_anew() {
         }
         assert_eq!(newest(worker, "s").await, 1);
     });
-}
-
-#[test]
-fn ids_have_a_form() {
-    for fine in ["1", "6f1d…".trim_end_matches('…'), &"x".repeat(128), "\"quoted\""] {
-        assert!(CallersId::read(fine.as_bytes()).is_ok(), "{fine}");
-    }
-    for bad in ["", "a b", "a\tb", "ä", &"x".repeat(129)] {
-        assert!(CallersId::read(bad.as_bytes()).is_err(), "{bad}");
-    }
 }

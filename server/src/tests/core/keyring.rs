@@ -1,23 +1,10 @@
 use std::cell::RefCell;
 
-use keyward_model::{Id, SeededEntropy};
-
-use keyward_core::runtime::keyring::*;
-use keyward_crypto::CryptoError;
-use keyward_crypto::EpochState;
-use keyward_crypto::Keyring;
-use keyward_model::Table;
-use keyward_model::Timestamp;
-use keyward_state::error::storage;
-use keyward_state::seal;
-use keyward_state::Columns;
-use keyward_state::Draft;
-use keyward_storage::Reader;
-use serde::Deserialize;
-use serde::Serialize;
-use keyward_core::runtime::app::App;
-use keyward_core::error::Refusal;
 use keyward_core::audit::record::Facts;
+use keyward_core::runtime::keyring::*;
+use keyward_model::Table;
+use keyward_state::{Columns, Draft};
+
 use crate::testing::{ask, on_a_node};
 
 #[test]

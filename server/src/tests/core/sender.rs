@@ -1,21 +1,14 @@
-use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
-use keyward_core::audit::record::Facts;
-use keyward_core::audit::token_name::SessionName;
-use keyward_core::error::{Problem, Refusal};
-use keyward_core::identity::sender::proofs::{Proofs};
+use http::{HeaderMap, Method};
+use keyward_core::error::Problem;
+use keyward_core::identity::sender::proofs::Proofs;
 use keyward_core::identity::sender::*;
 use keyward_core::pipeline::pep;
 use keyward_core::request::evidence::Evidence;
 use keyward_core::runtime::worker::Worker;
-use keyward_dpop::{Expected, Failure, Key, Url, verify};
-use keyward_model::event::EventKind;
+use keyward_dpop::Key;
 use keyward_model::{Id, SeededEntropy};
-use keyward_policy::grant::Grant;
-use keyward_wire::answer::Answer;
 use serde_json::Value;
 
 use crate::testing::{ask, on_a_node, records, request};
@@ -47,7 +40,6 @@ fn proof(worker: &Worker, key: &Key, token: &str, nonce: Option<&str>) -> String
     let url = format!("http://{HOST}/v1/{PATH}?version=1");
     key.prove("GET", &url, token, nonce, worker.app.barrier.now(), worker.app.barrier.entropy()).unwrap()
 }
-
 
 #[test]
 fn a_proof_is_taken_once_and_with_a_nonce() {

@@ -1,14 +1,11 @@
 use std::cell::RefCell;
 
 use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::reaper::*;
 use keyward_core::identity::token::{Token, TokenKind};
 use keyward_core::runtime::worker::Worker;
-use keyward_model::event::EventKind;
 use keyward_model::{Secret, Table};
-use keyward_state::error::storage;
 
 use crate::testing::{ask, on_a_node};
 

@@ -1,22 +1,19 @@
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token::{Session, Token, TokenKind};
+use keyward_core::identity::token::{Token, TokenKind};
 use keyward_core::pipeline::pep;
 use keyward_core::runtime::worker::Worker;
-use keyward_kv::{Attribution, Client, Deed};
+use keyward_kv::Client;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_policy::Operation;
 use keyward_secrets::store::attribution::*;
-use keyward_state::tree::Tree;
 use keyward_state::Draft;
 use keyward_state::draft::open;
 use keyward_state::tenant::Tenant;
+use keyward_state::tree::Tree;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use crate::testing::{ask, on_a_node, request};
 
@@ -116,8 +113,11 @@ fn nobody_is_named_before_every_node_can_read_it() {
         worker.write(&facts, older).await.unwrap();
         assert_eq!(ask(worker, "root", "POST", "secret/data/b", write).await.0, 200);
         let key = |path| {
-            Tree { mount: worker.tables().unwrap().mounts.get("secret/").unwrap().id, leaves: keyward_model::Table::Secrets }
-                .key(&worker.app.barrier.keyring().unwrap(), path)
+            Tree {
+                mount: worker.tables().unwrap().mounts.get("secret/").unwrap().id,
+                leaves: Table::Secrets,
+            }
+            .key(&worker.app.barrier.keyring().unwrap(), path)
         };
         let layout = |path| {
             let row = worker.reader().row(Table::Secrets, &key(path)).unwrap().unwrap();

@@ -8,29 +8,25 @@ use keyward_core::authorization::secret::{
     Authorization, Change, List, OperatorAuthorization, Read, ReadMetadata, Reason, VersionSelector,
 };
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::provider::Provider;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::request::Reply;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::runtime::workflow::Runner;
-use keyward_core::tables::mounts::{Closed, Mount, current_at, facts_of_server, put};
+use keyward_core::tables::mounts::{Closed, Mount, facts_of_server, put};
 use keyward_kv::{MetadataChange, Verb, to_stored};
-use keyward_model::{Id, ManualClock, Table};
+use keyward_model::{ManualClock, Table};
 use keyward_providers::kv::{self, Changed, Metadata, Value as Found, Which};
-use keyward_secrets::engines::{external, kv2};
+use keyward_secrets::engines::external;
 use keyward_secrets::migration::*;
 use keyward_secrets::store::SecretStore;
 use keyward_state::Draft;
-use keyward_wire::answer::Answer;
 use keyward_wire::fields::{Check, Params};
-use keyward_wire::gotext::quote;
 use keyward_wire::json::{Limits, Object};
 use serde_json::{Value, json};
 
 use crate::plugins::REGISTRY;
-use crate::sys::mounts::place;
 use crate::testing::{ask, on_a_node_of};
 
 /// A store that is the mount `there` of the same node: each of its paths can be asked for, too.
@@ -52,7 +48,9 @@ static THERE: Engine = Engine {
 
 impl There {
     fn authorize<'a, O>(&'a self, worker: &'a Worker, path: &'a str, operation: O) -> Authorization<'a, O> {
-        operator(self.0.id).authorize(worker, &self.0, path, operation, &self.1).unwrap()
+        #[expect(clippy::disallowed_methods, reason = "this stands in for an external store")]
+        let operator = OperatorAuthorization::assume(self.0.id);
+        operator.authorize(worker, &self.0, path, operation, &self.1).unwrap()
     }
 }
 

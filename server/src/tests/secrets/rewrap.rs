@@ -1,17 +1,6 @@
-use std::cell::RefCell;
-use std::rc::Rc;
-
-use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
-use keyward_core::runtime::job::{EVERY, On, PIECES_PER_TURN, Stop, repeat};
-use keyward_core::runtime::worker::Worker;
 use keyward_crypto::keyring::row_epoch;
 use keyward_model::Table;
-use keyward_model::event::EventKind;
 use keyward_secrets::rewrap::*;
-use keyward_secrets::store::SecretStore;
-use keyward_state::Columns;
-use keyward_state::error::storage;
 
 use crate::testing::{ask, on_a_node};
 

@@ -1,11 +1,5 @@
-use std::fs;
-use std::path::Path;
-use keyward_audit::AuditKey;
-use keyward_audit::Durability;
-use keyward_audit::Options;
-use keyward_model::Secret;
 use keyward_model::SeededEntropy;
-use tempfile::TempDir;
+
 use super::*;
 
 #[test]
@@ -45,4 +39,3 @@ fn documented_events_exist() {
         assert!(EventKind::ALL.iter().any(|kind| kind.name() == name), "{name}");
     }
 }
-

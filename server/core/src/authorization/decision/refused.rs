@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use keyward_model::{Id, Timestamp};
 use keyward_policy::{Ask, Operation};
 
 use super::id;

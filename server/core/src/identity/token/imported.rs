@@ -91,11 +91,11 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
     /// The long form of a token, as Vault makes it.
-    pub(crate) fn long(stored: &str, key: &str) -> String {
+    fn long(stored: &str, key: &str) -> String {
         let with_length = |tag: u8, bytes: &[u8]| [&[tag, u8::try_from(bytes.len()).unwrap()], bytes].concat();
         let signed = [with_length(0x0a, stored.as_bytes()), vec![0x10, 0xac, 0x02]].concat();
         let mac = Hmac::<Sha256>::new_from_slice(key.as_bytes()).unwrap().chain_update(&signed).finalize();

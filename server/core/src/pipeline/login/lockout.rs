@@ -12,8 +12,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use keyward_crypto::Keyring;
 use keyward_model::{Id, Timestamp};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
 
 use crate::audit::record::Principal;
 use crate::audit::references;

@@ -54,9 +54,11 @@ pub enum Elsewhere {
 
 /// The result of one attempt to run a request.
 pub enum Ending {
+    /// The response for the client.
     Answered(Answer),
     /// The request needs its own task; nothing has been done yet.
     NeedsTask,
+    /// Another node must handle the request.
     Elsewhere(Elsewhere),
     /// The mount was closed after routing; nothing has been done.
     Closed(Box<(Facts, Refusal)>),
