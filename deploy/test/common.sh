@@ -3,26 +3,29 @@
 # installs nothing on this machine, and leaves no process behind.
 set -euo pipefail
 
-not_tested() {
-    echo "NOT TESTED: $0: $*"
+# skip PREREQUISITE DETAIL: ends the test without running it. The prerequisites are those of tests/prerequisites.txt.
+skip() {
+    printf '%s\t%s\t%s\n' "$1" "$0" "${2//$'\n'/ }" >>"${KEYWARD_SKIP_LOG:?$2; deploy/test/run would count this as a skip}"
     exit 0
 }
 
+# need PREREQUISITE PROGRAM…
 need() {
-    for program; do
-        command -v "$program" >/dev/null || not_tested "$program is missing"
+    for program in "${@:2}"; do
+        command -v "$program" >/dev/null || skip "$1" "$program not found"
     done
 }
 
 # Runs the calling script again in new namespaces, with the empty folder $work.
 isolate() {
     if [ $$ != 1 ]; then
-        need unshare ip
+        need namespaces unshare ip
         local unshare=(unshare --mount --net --pid --fork --kill-child --mount-proc)
-        "${unshare[@]}" true || not_tested "namespaces need root"
+        "${unshare[@]}" true || skip namespaces "unshare failed"
         work="$(mktemp -d)"
         trap 'rmdir "$work"' EXIT
-        timeout --signal=KILL 600 "${unshare[@]}" env -i PATH="$PATH" work="$work" "$0" "$@"
+        timeout --signal=KILL 600 "${unshare[@]}" env -i PATH="$PATH" work="$work" \
+            KEYWARD_SKIP_LOG="${KEYWARD_SKIP_LOG:-}" "$0" "$@"
         echo "ok: $0 ($SECONDS s)"
         exit
     fi

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::backup`.
+//! See `keyward_fuzz_targets::backup`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::backup(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::backup(bytes));

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::commands`.
+//! See `keyward_fuzz_targets::commands`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::commands(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::commands(bytes));

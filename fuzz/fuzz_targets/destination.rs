@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::destination`.
+//! See `keyward_fuzz_targets::destination`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::destination(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::destination(bytes));

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::dpop`.
+//! See `keyward_fuzz_targets::dpop`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::dpop(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::dpop(bytes));

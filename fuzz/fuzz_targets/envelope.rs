@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::envelope`.
+//! See `keyward_fuzz_targets::envelope`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::envelope(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::envelope(bytes));

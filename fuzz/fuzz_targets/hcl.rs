@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::hcl`.
+//! See `keyward_fuzz_targets::hcl`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::hcl(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::hcl(bytes));

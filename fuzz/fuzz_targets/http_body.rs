@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::http_body`.
+//! See `keyward_fuzz_targets::http_body`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::http_body(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::http_body(bytes));

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::jwt`.
+//! See `keyward_fuzz_targets::jwt`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::jwt(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::jwt(bytes));

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::log_record`.
+//! See `keyward_fuzz_targets::log_record`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::log_record(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::log_record(bytes));

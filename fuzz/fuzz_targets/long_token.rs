@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::long_token`.
+//! See `keyward_fuzz_targets::long_token`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::long_token(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::long_token(bytes));

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::path`.
+//! See `keyward_fuzz_targets::path`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::path(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::path(bytes));

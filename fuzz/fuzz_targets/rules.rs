@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::rules`.
+//! See `keyward_fuzz_targets::rules`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::rules(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::rules(bytes));

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::secret_uri`.
+//! See `keyward_fuzz_targets::secret_uri`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::secret_uri(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::secret_uri(bytes));

@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::vault_snapshot`.
+//! See `keyward_fuzz_targets::vault_snapshot`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::vault_snapshot(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::vault_snapshot(bytes));

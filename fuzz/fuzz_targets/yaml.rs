@@ -1,4 +1,4 @@
-//! See `keyward_tests::fuzz::yaml`.
+//! See `keyward_fuzz_targets::yaml`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_tests::fuzz::yaml(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| keyward_fuzz_targets::yaml(bytes));

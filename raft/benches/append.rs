@@ -7,7 +7,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a bench prints, and may stop")]
 
-#[path = "../tests/common/mod.rs"]
+#[path = "../tests/raft/common/mod.rs"]
 mod common;
 
 use std::collections::VecDeque;

@@ -3,7 +3,7 @@
     python3 write.py KEYWARD OUT
 
 KEYWARD is the binary whose format the folder shall have. OUT gets `data.tar.gz` and `answers.json`:
-tests/tests/formats.rs opens the one with the binary under test, and compares its answers with the other.
+tests/suites/operations/formats.rs opens the data with the binary under test, and compares the responses.
 The server is killed at the end, so that its log holds writes which the state database lacks.
 Nothing in the folder ends before the year 2100.
 """

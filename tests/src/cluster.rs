@@ -4,7 +4,6 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tempfile::TempDir;
 use crate::client::Client;
 use crate::disk::Disk;
 use crate::network::Network;
+use crate::reservation::Reservation;
 use crate::server::{Server, binary};
 use crate::{slow_disk, suite};
 
@@ -21,6 +21,10 @@ use crate::{slow_disk, suite};
 pub const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// How long a node may take to answer a question about itself before it counts as silent.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Clusters on loopback get blocks of `LOOPBACK_BLOCK` addresses from here on.
+const LOOPBACK_START: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
+const LOOPBACK_BLOCK: u32 = 16;
+const LOOPBACK_BLOCKS: u32 = 1 << 16;
 /// The mount that clients work on: KV v2, and no version is ever pruned.
 pub const MOUNT: &str = "secret";
 
@@ -33,8 +37,8 @@ pub struct Cluster {
     // Fields are dropped in this order: processes before their network and their folders.
     network: Option<Network>,
     folder: TempDir,
-    /// The first address on loopback.
-    base: u32,
+    /// A block of loopback addresses. Each node has its own address, so it keeps its ports across restarts.
+    loopback: Reservation,
     _alone: MutexGuard<'static, ()>,
 }
 
@@ -68,7 +72,7 @@ impl Cluster {
         Self::founded(nodes, None, binary)
     }
 
-    /// So many voters, each in a network namespace of its own; `None`, and a line that says so, where that cannot be.
+    /// Starts voters in separate network namespaces, or records a skip if this machine cannot.
     pub fn apart(nodes: usize) -> Option<Self> {
         Self::apart_with(nodes, 0)
     }
@@ -86,7 +90,8 @@ impl Cluster {
     fn empty(network: Option<Network>) -> Self {
         let alone = alone();
         let folder = tempfile::tempdir().unwrap();
-        Self { nodes: Vec::new(), root: String::new(), network, folder, base: loopback(), _alone: alone }
+        let loopback = Reservation::new("loopback", 0..LOOPBACK_BLOCKS);
+        Self { nodes: Vec::new(), root: String::new(), network, folder, loopback, _alone: alone }
     }
 
     fn founded(nodes: usize, network: Option<Network>, binary: &Path) -> Self {
@@ -113,7 +118,7 @@ impl Cluster {
         let number = self.nodes.len();
         let place = match &self.network {
             Some(network) => network.address(number),
-            None => Ipv4Addr::from(self.base + number as u32),
+            None => Ipv4Addr::from(LOOPBACK_START.to_bits() + self.loopback.number * LOOPBACK_BLOCK + number as u32),
         };
         self.nodes.push(Node::new(self.folder.path(), number, place));
         number
@@ -338,16 +343,9 @@ impl Node {
     }
 }
 
-/// The first of eight addresses below 127.0.0.0/8 that no other cluster of this machine has: nodes keep their ports over
-/// restarts, and no two tests want the same.
-fn loopback() -> u32 {
-    static COUNT: AtomicU32 = AtomicU32::new(0);
-    let count = COUNT.fetch_add(1, Ordering::Relaxed);
-    let block = (std::process::id() * 16 + count % 16) % (1 << 20);
-    u32::from(Ipv4Addr::new(127, 1, 0, 0)) + block * 8 + 1
-}
-
-/// One cluster at a time in one process: they would take the processors from each other, and elections with them.
+/// Allows one cluster at a time per process: clusters that compete for the processors hold spurious elections.
+///
+/// This matters under `cargo test`. nextest runs each test in its own process, and `.config/nextest.toml` limits them.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)

@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::suite;
+use crate::{prerequisite, suite};
 
 /// A file system of a given size. It goes away with this, once no server uses it any more.
 pub struct Disk {
@@ -21,19 +21,17 @@ pub struct Disk {
 const HOLD: &str = r#"mount -t tmpfs -o "size=$1" keyward "$0" && echo mounted && exec cat"#;
 
 impl Disk {
-    /// A disk of `mib` MiB.
-    ///
-    /// # Errors
-    /// Why this machine does not let us have one.
-    pub fn of_mib(mib: u64) -> Result<Self, String> {
-        Self::at(&suite::kept("disk"), mib)
+    /// Creates a disk of `mib` MiB, or records a skip if this machine cannot.
+    pub fn of_mib(mib: u64) -> Option<Self> {
+        Self::at(&suite::scratch_dir("disk"), mib)
     }
 
-    /// A disk of `mib` MiB in place of a folder that is there.
-    ///
-    /// # Errors
-    /// Why this machine does not let us have one.
-    pub fn at(folder: &Path, mib: u64) -> Result<Self, String> {
+    /// As [`Disk::of_mib`], mounted on an existing directory.
+    pub fn at(folder: &Path, mib: u64) -> Option<Self> {
+        prerequisite::require("small-disk", Self::mount(folder, mib))
+    }
+
+    fn mount(folder: &Path, mib: u64) -> Result<Self, String> {
         // As the other namespace finds it: no link in it leads elsewhere.
         let folder = &folder.canonicalize().map_err(|error| format!("{}: {error}", folder.display()))?;
         let mut why = String::new();

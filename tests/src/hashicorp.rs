@@ -4,7 +4,6 @@ pub mod filled;
 
 pub mod forged;
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -13,7 +12,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::suite;
+use crate::reservation::Port;
+use crate::{prerequisite, suite};
 
 /// How long a start may take on a busy machine.
 const START_MAX: Duration = Duration::from_secs(60);
@@ -23,6 +23,7 @@ pub struct Vault {
     program: PathBuf,
     folder: TempDir,
     process: Child,
+    _ports: [Port; 2],
     /// `http://host:port`, the same after each start.
     pub address: String,
     /// Its root token.
@@ -35,8 +36,7 @@ impl Vault {
     /// The name of the key with which [`Vault::sealed_by`] wraps, in the engine at `transit/`.
     pub const TRANSIT_KEY: &str = "unseal";
 
-    /// One with file storage and one key: the program that `KEYWARD_VAULT` names, else the one on PATH. `None`, and a line that
-    /// says so, where there is none.
+    /// Starts Vault with file storage and one unseal key, or records a skip if it is not installed.
     pub fn start() -> Option<Self> {
         Self::with(false, "", &json!({ "secret_shares": 1, "secret_threshold": 1 }))
     }
@@ -60,16 +60,12 @@ impl Vault {
     }
 
     fn with(raft: bool, seal: &str, init: &Value) -> Option<Self> {
-        let program = PathBuf::from(std::env::var_os("KEYWARD_VAULT").unwrap_or_else(|| "vault".into()));
-        if let Err(error) = Command::new(&program).arg("-version").output() {
-            eprintln!("NOT TESTED: HashiCorp Vault: {}: {error} (KEYWARD_VAULT, or on the PATH)", program.display());
-            return None;
-        }
+        let program = prerequisite::program("vault")?;
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
         std::fs::create_dir(&data).unwrap();
-        let [api, cluster] =
-            [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap()).map(|free| free.local_addr().unwrap());
+        let ports = [Port::reserve(), Port::reserve()];
+        let [api, cluster] = ports.each_ref().map(Port::address);
         let storage = if raft {
             format!(
                 "storage \"raft\" {{ path = {data:?} performance_multiplier = 1 }}\ncluster_addr = \"https://{cluster}\""
@@ -83,8 +79,15 @@ impl Vault {
         );
         std::fs::write(folder.path().join("vault.hcl"), config).unwrap();
         let process = run(&program, &folder);
-        let mut vault =
-            Self { program, folder, process, address: format!("http://{api}"), root: String::new(), keys: Vec::new() };
+        let mut vault = Self {
+            program,
+            folder,
+            process,
+            _ports: ports,
+            address: format!("http://{api}"),
+            root: String::new(),
+            keys: Vec::new(),
+        };
         vault.listens();
         let made = vault.client().with_patience(START_MAX).put("sys/init", init).expect(200).json();
         let keys = &made[if seal.is_empty() { "keys_base64" } else { "recovery_keys_base64" }];

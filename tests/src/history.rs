@@ -130,7 +130,7 @@ pub fn load(path: &Path) -> Vec<Operation> {
 
 /// Keeps a history that failed below the target folder, so that it can be looked at.
 pub fn keep(history: &[Operation], name: &str) -> PathBuf {
-    let path = suite::kept("histories").join(format!("{name}.jsonl"));
+    let path = suite::scratch_dir("histories").join(format!("{name}.jsonl"));
     save(history, &path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     path
 }

@@ -1,14 +1,15 @@
-//! The harness of the black-box suites: a real `keyward` process, and a client that says exactly what it is told to.
+//! The harness of the black-box suites in `tests/suites`.
 //!
-//! [`server`] starts and kills nodes, on a [`disk`] that can run full or a [`slow_disk`] if it must be, [`client`] speaks HTTP to them byte by
-//! byte, [`hashicorp`] is a store beside them, [`replay`] repeats recorded scenarios and compares, [`disguise`] looks for secrets where none may be, [`fuzz`] holds
-//! what fuzzers call, [`suite`] finds what a suite needs in the repository and on the machine.
+//! - Nodes: [`server`] starts and kills `keyward` processes, if needed on a small [`disk`] or a [`slow_disk`]. [`client`] sends
+//!   them raw HTTP.
+//! - Clusters: [`cluster`] runs several nodes and injects faults, and [`network`] partitions them. [`load`] runs clients and records
+//!   a [`history`], which [`order`] and [`linearizable`] check with the help of [`owners`]. [`uses`] is a load on grants.
+//! - Other programs: [`hashicorp`] and [`minio`].
+//! - Checks: [`replay`] compares responses with recorded ones, and [`disguise`] searches for leaked secrets.
+//! - Environment: [`suite`] has directories, waiting and seeds, [`prerequisite`] finds programs and records skips, and
+//!   [`reservation`] keeps concurrent tests off each other's ports and addresses.
 //!
-//! Of clusters: [`cluster`] runs three nodes and hurts them, [`network`] cuts them off from each other, [`load`] has
-//! clients work on them and keeps a [`history`], which [`order`] and [`linearizable`] judge, with what [`owners`] tells; [`uses`]
-//! has them use grants.
-//!
-//! Everything here panics when it cannot go on: that is how a test fails.
+//! Errors are panics, which fail the test.
 
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test that cannot go on fails")]
 #![expect(clippy::print_stderr, reason = "a failing test says what it saw")]
@@ -47,6 +48,8 @@ pub mod replay;
 
 pub mod disguise;
 
-pub mod fuzz;
-
 pub mod suite;
+
+pub mod prerequisite;
+
+pub mod reservation;

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read as _};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::suite;
+use crate::reservation::Port;
+use crate::{prerequisite, suite};
 
 /// The name of the bucket.
 pub const BUCKET: &str = "backups";
@@ -26,27 +27,24 @@ pub struct Minio {
     /// The URL of the proxy.
     pub endpoint: String,
     program: PathBuf,
-    address: SocketAddr,
+    port: Port,
     process: Option<Child>,
     limit: Arc<AtomicU64>,
     folder: TempDir,
 }
 
 impl Minio {
-    /// Starts `KEYWARD_MINIO`, or `minio` from the path. `None`, and a line that says so, where there is none.
+    /// Starts MinIO, or records a skip if it is not installed.
     pub fn start() -> Option<Self> {
-        let program = PathBuf::from(std::env::var_os("KEYWARD_MINIO").unwrap_or_else(|| "minio".into()));
-        if Command::new(&program).arg("--version").output().is_err() {
-            eprintln!("NOT TESTED: backups in S3, because there is no minio (conda-forge: minio-server)");
-            return None;
-        }
+        let program = prerequisite::program("minio")?;
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir_all(folder.path().join("data").join(BUCKET)).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let port = Port::reserve();
+        let address = port.address();
         let limit = Arc::new(AtomicU64::new(u64::MAX));
-        let mut minio = Self { endpoint, program, address, process: None, limit: Arc::clone(&limit), folder };
+        let mut minio = Self { endpoint, program, port, process: None, limit: Arc::clone(&limit), folder };
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(store) = TcpStream::connect(address) else { continue };
@@ -62,7 +60,7 @@ impl Minio {
     pub fn restart(&mut self) {
         let mut command = Command::new(&self.program);
         command
-            .args(["server", "--quiet", "--address", &self.address.to_string()])
+            .args(["server", "--quiet", "--address", &self.port.address().to_string()])
             .arg(self.folder.path().join("data"));
         command.env("HOME", self.folder.path()).env("MINIO_ROOT_USER", KEY_ID).env("MINIO_ROOT_PASSWORD", SECRET);
         command.env("MINIO_UPDATE", "off").env("MINIO_BROWSER", "off").env("MINIO_CI_CD", "on");

@@ -5,46 +5,43 @@
 
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::suite;
+use crate::reservation::Reservation;
+use crate::{prerequisite, suite};
 
 /// Addresses of one network; the last is the bridge's.
 const ADDRESSES: u32 = 16;
-/// Networks that fit into 198.18.0.0/15, which is for tests of networks.
-const NETWORKS: u32 = (1 << 17) / ADDRESSES;
+/// The start of 198.18.0.0/15, which RFC 2544 reserves for network tests.
+const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
+/// Three hexadecimal digits, which keeps interface names within their 15 bytes.
+const NETWORKS: u32 = 1 << 12;
 /// Where the packets of a cut link end.
 const TABLE: &str = "table inet cut { chain input { type filter hook input priority 0; policy accept; }; }\n";
 
 /// Namespaces and what joins them. They are removed when this goes out of scope.
 pub struct Network {
-    /// Begins the names of all parts: `kw`, the process id, and which network of it.
+    /// The prefix of all interface and namespace names: `kw`, the process id and the number of the subnet.
     name: String,
-    base: u32,
+    subnet: Reservation,
     nodes: usize,
 }
 
 impl Network {
-    /// A network of so many nodes, at most eight; `None`, and a line that says so, where this machine cannot have one.
+    /// Creates a network for at most eight nodes, or records a skip if this machine cannot.
     pub fn new(nodes: usize) -> Option<Self> {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
         assert!(nodes <= 8, "more nodes than addresses");
         if !suite::is_root() {
-            eprintln!("NOT TESTED: networks that are cut: that needs root");
+            prerequisite::skip("network", "not root");
             return None;
         }
+        let subnet = Reservation::new("network", 0..NETWORKS);
+        // After the reservation: a killed test may have left a bridge with the same addresses.
         sweep();
-        let count = COUNT.fetch_add(1, Ordering::Relaxed);
-        let base = u32::from(Ipv4Addr::new(198, 18, 0, 0)) + (std::process::id() * 8 + count) % NETWORKS * ADDRESSES;
-        let network = Self { name: format!("kw{}x{count}", std::process::id()), base, nodes };
-        if let Err(error) = network.build() {
-            eprintln!("NOT TESTED: networks that are cut: {error}");
-            return None;
-        }
-        Some(network)
+        let network = Self { name: format!("kw{}x{:x}", std::process::id(), subnet.number), subnet, nodes };
+        prerequisite::require("network", network.build()).map(|()| network)
     }
 
     fn build(&self) -> Result<(), String> {
@@ -119,17 +116,11 @@ impl Network {
         expressions.filter_map(|expression| expression["counter"]["packets"].as_u64()).sum()
     }
 
-    /// Delays what a node sends by `delay`, more or less `jitter`; says whether this kernel can.
+    /// Delays what a node sends by `delay`, plus or minus `jitter`. Records a skip and returns false if the kernel cannot.
     pub fn delay(&self, node: usize, delay: Duration, jitter: Duration) -> bool {
         let [delay, jitter] = [delay, jitter].map(|time| format!("{}us", time.as_micros()));
         let netem = ["tc", "qdisc", "replace", "dev", "eth0", "root", "netem", "delay", &delay, &jitter];
-        match self.inside(node, &netem, "") {
-            Ok(_) => true,
-            Err(error) => {
-                eprintln!("NOT TESTED: slow networks: {error}");
-                false
-            }
-        }
+        prerequisite::require("netem", self.inside(node, &netem, "")).is_some()
     }
 
     /// Undoes [`Network::delay`].
@@ -142,7 +133,7 @@ impl Network {
     }
 
     fn place(&self, number: u32) -> Ipv4Addr {
-        Ipv4Addr::from(self.base + number)
+        Ipv4Addr::from(FIRST_ADDRESS.to_bits() + self.subnet.number * ADDRESSES + number)
     }
 
     fn bridge(&self) -> String {

@@ -20,31 +20,13 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// The root token of every development server that this harness starts.
 pub const ROOT: &str = "root";
 
-/// The `keyward` binary: `KEYWARD_BIN` if it is set, else the one beside this test's own executable, which is built once
-/// if it is missing. A workspace-wide `cargo test` has built it; a test of this package alone uses what is there.
+/// The binary under test: the one that cargo built for this test run, unless `KEYWARD_BIN` names another.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
-        if let Some(path) = std::env::var_os("KEYWARD_BIN") {
-            return PathBuf::from(path);
-        }
-        let path = suite::profile_folder().join("keyward");
-        if !path.exists() {
-            suite::build("keyward-cli");
-        }
-        assert!(path.exists(), "{} was not built", path.display());
-        path
+        let path = ["KEYWARD_BIN", "CARGO_BIN_EXE_keyward"].into_iter().find_map(std::env::var_os);
+        path.expect("run this test through cargo, as a target of keyward-cli, or set KEYWARD_BIN").into()
     })
-}
-
-/// A binary of an older release, which knows only the first format of the data: `KEYWARD_OLD` names it. `None`, and a line that
-/// says so, where it does not.
-pub fn older_binary() -> Option<PathBuf> {
-    let older = std::env::var_os("KEYWARD_OLD").map(PathBuf::from);
-    if older.is_none() {
-        eprintln!("NOT TESTED: an older release beside this one, because KEYWARD_OLD names no binary of it");
-    }
-    older
 }
 
 /// A running node. It is killed when this goes out of scope.
@@ -103,7 +85,7 @@ impl Server {
     /// # Errors
     /// What the process printed, where it ended instead of getting ready.
     pub fn launch(command: &mut Command) -> Result<Self, String> {
-        let home = &suite::kept("home");
+        let home = &suite::scratch_dir("home");
         let mut child = command
             .env_remove("RUST_LOG")
             .env("HOME", home)

@@ -6,11 +6,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Whether this machine can do that.
-///
-/// # Errors
-/// Why not.
-pub fn available() -> Result<(), String> {
+use crate::prerequisite;
+
+/// Returns whether this machine can delay flushes, and records a skip if not.
+pub fn available() -> bool {
+    prerequisite::require("slow-disk", probe()).is_some()
+}
+
+fn probe() -> Result<(), String> {
     let probe = Duration::from_millis(200);
     let start = Instant::now();
     let output = command(Path::new("sync"), probe).arg("-d").arg(std::env::temp_dir().join(".")).output();

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// The repository's root.
@@ -21,32 +20,21 @@ pub fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// `target/<profile>`, found from the place of the test's own executable.
-pub fn profile_folder() -> &'static Path {
-    static FOLDER: OnceLock<PathBuf> = OnceLock::new();
-    FOLDER.get_or_init(|| {
-        let executable = std::env::current_exe().expect("a test knows its executable");
-        let folder = executable.parent().and_then(Path::parent).expect("target/<profile>/deps/<test>");
-        folder.to_owned()
-    })
+/// A directory below cargo's build directory, for files that outlive a test. It is created if it is missing.
+pub fn scratch_dir(name: &str) -> PathBuf {
+    let executable = std::env::current_exe().expect("the path of the test executable");
+    let build = executable.ancestors().nth(3).expect("<build directory>/<profile>/deps/<test>");
+    created(build.join("suites").join(name))
 }
 
-/// Builds a package in the profile and target folder of this test.
-pub fn build(package: &str) {
-    let folder = profile_folder();
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(root()).args(["build", "-p", package, "--target-dir"]).arg(folder.parent().expect("target/"));
-    if folder.ends_with("release") {
-        cargo.arg("--release");
-    }
-    assert!(cargo.status().expect("cargo starts").success(), "cargo build -p {package} failed");
+/// A directory for files that are slow to download or build: below `KEYWARD_CACHE` if that is set, else a [`scratch_dir`].
+pub fn cache_dir(name: &str) -> PathBuf {
+    std::env::var_os("KEYWARD_CACHE").map_or_else(|| scratch_dir(name), |cache| created(Path::new(&cache).join(name)))
 }
 
-/// A folder below the target folder that stays between runs: for what is slow to make (a Python environment).
-pub fn kept(name: &str) -> PathBuf {
-    let folder = profile_folder().parent().expect("target/").join("suites").join(name);
-    std::fs::create_dir_all(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    folder
+fn created(directory: PathBuf) -> PathBuf {
+    std::fs::create_dir_all(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
+    directory
 }
 
 /// How often something is looked at that announces nothing.

@@ -5,12 +5,12 @@ use crate::core::endpoint::{Endpoint, Guard, Runs, Stands};
 #[test]
 fn the_page_of_endpoints_is_the_table() {
     let page = page();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/endpoints.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/plugins/endpoints.md");
     if std::env::var_os("KEYWARD_BLESS").is_some() {
         std::fs::write(path, &page).unwrap();
     }
     let stands = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(stands == page, "run this test with KEYWARD_BLESS=1 to write docs/internals/endpoints.md anew");
+    assert!(stands == page, "run this test with KEYWARD_BLESS=1 to regenerate endpoints.md beside it");
 }
 
 fn page() -> String {

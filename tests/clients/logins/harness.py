@@ -16,7 +16,6 @@ import shutil
 import socket
 import ssl
 import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -39,11 +38,16 @@ ENVIRONMENT = {"PATH": os.environ["PATH"], "HOME": str(FOLDER), "KEYWARD_SERVICE
 NUMBERS = itertools.count()
 
 
+def skip(prerequisite, detail):
+    """Skips the test. tests/suites/interop/clients.rs reads the line and records the skip."""
+    print(f"\nSKIP {prerequisite} {detail}", flush=True)
+    raise unittest.SkipTest(detail)
+
+
 def program(name, variable):
     found = os.environ.get(variable) or shutil.which(name)
     if not found:
-        print(f"NOT TESTED: {name}: it is not on the PATH, and {variable} is not set", file=sys.stderr)
-        raise unittest.SkipTest(name)
+        skip(name, f"{name} not found")
     return found
 
 

@@ -3,10 +3,9 @@
 import json
 import pathlib
 import shutil
-import sys
 import unittest
 
-from harness import CA, FOLDER, Certificate, Issuer, Node, program, public_pem
+from harness import CA, FOLDER, Certificate, Issuer, Node, program, public_pem, skip
 
 
 class Configuration:
@@ -17,8 +16,7 @@ class Configuration:
         # That is where conda-forge installs providers. No registry is asked.
         plugins = self.terraform.parent.parent / "plugins"
         if not (plugins / "registry.terraform.io/hashicorp/vault").is_dir():
-            print(f"NOT TESTED: Terraform: the Vault provider is not in {plugins}", file=sys.stderr)
-            raise unittest.SkipTest("terraform-provider-vault")
+            skip("terraform", f"the Vault provider is not in {plugins}")
         self.node, self.folder = node, shutil.copytree(pathlib.Path(__file__).parent / name, FOLDER / name)
         self.environment = {"VAULT_TOKEN": token, "VAULT_MAX_RETRIES": "0", "CHECKPOINT_DISABLE": "1"}
         self.set(**variables)

@@ -1,0 +1,81 @@
+//! Rules and decisions on the command line: what is shown before anything changes, and what keeps a change from being made.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::responder::Responder;
+
+const VALIDATE: &str = "POST /v1/policies/validate";
+const DRAFTS: &str = "POST /v1/policies/drafts";
+
+fn found(loses_own: bool) -> Value {
+    let effect = |subject: &str| json!({"subject": subject, "action": "read", "resource": "keyward+kv2://secret/a", "why": "rule `x#0`"});
+    json!({"valid": true, "errors": [], "warnings": [], "readings": [{"given": "team", "read_as": "group"}], "base_version": "pv_4",
+        "effects": {"gains": [effect("policy:ci")], "loses": [effect("entity:web")]}, "loses_own": loses_own})
+}
+
+fn server(found: Value) -> Responder {
+    Responder::start()
+        .on(VALIDATE, 200, found)
+        .on(DRAFTS, 201, json!({"id": "pd_1"}))
+        .on("POST /v1/policies/drafts/pd_1/activate", 200, json!({"version": "pv_5"}))
+        .on("POST /v1/policies/drafts/pd_1/withdraw", 204, Value::Null)
+}
+
+#[test]
+fn a_change_is_shown_and_made_only_if_somebody_wants_it() {
+    let write = ["authz", "policy", "write", "pay", "-"];
+    let text = "\u{feff}permit (\r\n  principal, action, resource);\r\n";
+    let server = server(found(false));
+    let run = server.run(&write, text).expect(1);
+    assert!(run.out.contains("policy:ci     gains    read     secret/a    rule `x#0`"), "{}", run.out);
+    assert!(run.out.contains("entity:web    loses"), "{}", run.out);
+    assert!(run.err.contains("`team` is read as `group`") && run.err.contains("-yes does it"), "{}", run.err);
+    assert_eq!(server.count("POST"), 1, "nothing but the check");
+
+    let run = server.run(&[&write[..], &["-yes"]].concat(), text).expect(0);
+    assert!(run.out.ends_with("version pv_5 is in force\n"), "{}", run.out);
+    let changes = json!([{"name": "pay", "text": "permit (\n  principal, action, resource);\n"}]);
+    assert_eq!(server.body(DRAFTS), json!({"changes": changes, "base_version": "pv_4"}));
+    let run = server.run(&[&write[..], &["-draft"]].concat(), text).expect(0);
+    assert!(run.out.ends_with("kept as the draft pd_1; nothing was changed\n"), "{}", run.out);
+    assert_eq!(server.count("POST /v1/policies/drafts/pd_1/activate"), 1);
+}
+
+#[test]
+fn who_would_lose_rights_of_ones_own_needs_force() {
+    let server = server(found(true));
+    let write = ["authz", "policy", "write", "pay", "-"];
+    let run = server.run(&[&write[..], &["-yes"]].concat(), "x").expect(1);
+    assert!(run.err.contains("your own token loses rights") && run.err.contains("-force"), "{}", run.err);
+    assert_eq!(server.count(DRAFTS), 0);
+    server.run(&[&write[..], &["-force"]].concat(), "x").expect(0);
+    assert_eq!(server.body("POST /v1/policies/drafts/pd_1/activate"), json!({"force": true}));
+}
+
+#[test]
+fn an_error_has_its_file_line_and_column() {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("Pay.cedar"), "permit (\n").unwrap();
+    let error = json!({"name": "pay", "line": 2, "column": 1, "text": "unexpected end"});
+    let server = server(json!({"valid": false, "errors": [error], "warnings": [], "readings": []}));
+    let token = [("KEYWARD_TOKEN", "t")];
+    for line in [&["check", "Pay.cedar"][..], &["write", "-yes", "pay", "Pay.cedar"]] {
+        let run = server.run_at(home.path(), &[&["authz", "policy"], line].concat(), "", &token).expect(1);
+        assert!(run.err.contains("  Pay.cedar:2:1: unexpected end\n"), "{}", run.err);
+    }
+    assert_eq!(server.body(VALIDATE)["changes"][0]["language"], "cedar");
+    assert_eq!(server.count(DRAFTS), 0);
+}
+
+#[test]
+fn a_change_that_comes_too_late_leaves_nothing_behind() {
+    let conflict =
+        json!({"type": "urn:keyward:error:POLICY_VERSION_CONFLICT", "title": "x", "code": "POLICY_VERSION_CONFLICT"});
+    let server = server(found(false)).on("POST /v1/policies/drafts/pd_1/activate", 409, conflict);
+    let run = server.run(&["authz", "policy", "delete", "-yes", "pay"], "").expect(2);
+    assert!(run.err.contains("somebody else changed the rules in between"), "{}", run.err);
+    assert_eq!(server.count("POST /v1/policies/drafts/pd_1/withdraw"), 1);
+    assert_eq!(server.body(VALIDATE), json!({"changes": [{"name": "pay", "remove": true}]}));
+}

@@ -1,0 +1,12 @@
+//! The `keyward` command, against a scripted responder and against a real server.
+
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
+
+mod authz;
+mod commands;
+mod grants;
+mod habits;
+mod logins;
+mod responder;
+mod served;
+mod server;

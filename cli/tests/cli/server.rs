@@ -1,0 +1,425 @@
+//! `keyward server` from the outside: a first start, a first secret, a stop, a second start.
+
+use std::ffi::OsStr;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
+
+use serde_json::{Value, json};
+
+struct Server {
+    child: Child,
+    out: BufReader<ChildStdout>,
+    greeting: String,
+}
+
+impl Server {
+    /// Starts one, and reads its greeting up to a line that holds `last`.
+    fn start(home: &Path, arguments: &[&str], last: &str) -> Self {
+        Self::of(keyward(home).arg("server").args(arguments), last)
+    }
+
+    fn of(command: &mut Command, last: &str) -> Self {
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut out = BufReader::new(child.stdout.take().unwrap());
+        let mut greeting = String::new();
+        while !greeting.contains(last) {
+            assert!(out.read_line(&mut greeting).unwrap() > 0, "the server ended: {greeting}");
+        }
+        Self { child, out, greeting }
+    }
+
+    /// The word that follows `label` in the greeting.
+    fn said(&self, label: &str) -> String {
+        let rest = self.greeting.split_once(label).expect(label).1;
+        rest.split_whitespace().next().unwrap().to_owned()
+    }
+
+    /// Asks it to stop, and checks that it stops well.
+    fn stop(mut self) {
+        let pid = self.child.id().to_string();
+        assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        self.out.read_to_string(&mut self.greeting).unwrap();
+        assert!(self.child.wait().unwrap().success());
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // After a failed test; a stopped server is gone already.
+        self.child.kill().ok();
+        self.child.wait().ok();
+    }
+}
+
+fn keyward(home: &Path) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_keyward"));
+    command.env_clear().env("HOME", home).env("PATH", "/usr/bin:/bin").current_dir(home);
+    command
+}
+
+fn run(home: &Path, arguments: &[&str], stdin: &str) -> Output {
+    let mut command = keyward(home);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    child.stdin.take().unwrap().write_all(stdin.as_bytes()).ok();
+    child.wait_with_output().unwrap()
+}
+
+#[track_caller]
+fn good(home: &Path, arguments: &[&str], stdin: &str) -> String {
+    let output = run(home, arguments, stdin);
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn what_is_no_text_is_not_taken_for_another() {
+    let home = tempfile::tempdir().unwrap();
+    let latin = OsStr::from_bytes(b"secret/caf\xe9");
+    let output = keyward(home.path()).args(["kv", "delete"]).arg(latin).output().unwrap();
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    assert!(said.contains("argument 3 is not UTF-8 text"), "{said}");
+}
+
+#[test]
+fn a_server_to_try() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
+    let server = Server::start(home, &arguments, "kv get");
+    let address = format!("--address={}", server.said("Address:"));
+    let good = |arguments: &[&str], stdin: &str| good(home, &[&[address.as_str()], arguments].concat(), stdin);
+    let code = |arguments: &[&str]| run(home, &[&[address.as_str()], arguments].concat(), "").status.code();
+
+    good(&["login", "-no-print"], "root");
+    good(&["status"], "");
+    good(&["kv", "put", "secret/app/db", "user=app", "password=-"], "one");
+    good(&["kv", "patch", "secret/app/db", "password=-"], "two");
+    let password = |more: &[&str]| good(&[&["kv", "get", "-field=password"], more, &["secret/app/db"]].concat(), "");
+    assert_eq!((password(&[]), password(&["-version=1"])), ("two".into(), "one".into()));
+    assert_eq!(password(&["-alias=previous"]), "one");
+    good(&["alias", "set", "-from=2", "secret/app/db", "current", "1"], "");
+    assert_eq!(password(&[]), "one");
+    assert_eq!(code(&["alias", "set", "-from=2", "secret/app/db", "current", "1"]), Some(2));
+    assert_eq!(good(&["alias", "get", "-field=version", "secret/app/db", "current"], ""), "1");
+    good(&["alias", "set", "secret/app/db", "current", "2"], "");
+    good(&["kv", "rollback", "-version=1", "secret/app/db"], "");
+    assert_eq!(password(&[]), "one");
+    assert_eq!(code(&["kv", "put", "-cas=1", "secret/app/db", "a=b"]), Some(2));
+    good(&["kv", "delete", "secret/app/db"], "");
+    assert_eq!(code(&["kv", "get", "-field=password", "secret/app/db"]), Some(2));
+    good(&["kv", "undelete", "-versions=3", "secret/app/db"], "");
+    assert_eq!(good(&["kv", "list", "-format=json", "secret"], ""), "[\n  \"app/\"\n]\n");
+    good(&["kv", "metadata", "put", "-custom-metadata=team=a", "secret/app/db"], "");
+    assert!(good(&["kv", "metadata", "get", "secret/app/db"], "").contains("team"));
+    good(&["kv", "destroy", "-versions=1,2", "secret/app/db"], "");
+    good(&["kv", "metadata", "delete", "secret/app/db"], "");
+    assert_eq!(code(&["kv", "get", "secret/app/db"]), Some(2));
+
+    good(&["policy", "write", "reader", "-"], "path \"secret/data/*\" { capabilities = [\"read\"] }");
+    let token = good(&["token", "create", "-policy=reader", "-field=token"], "");
+    assert_eq!(good(&["token", "capabilities", "-", "secret/data/x"], &token), "read\n");
+    good(&["token", "lookup", "-"], &token);
+    good(&["token", "revoke", "-"], &token);
+    let wrapping = good(&["write", "-wrap-ttl=60s", "-field=wrapping_token", "sys/wrapping/wrap", "a=b"], "");
+    assert_eq!(good(&["unwrap", "-field=a", "-"], &wrapping), "b");
+    assert!(good(&["write", "sys/wrapping/wrap", "a=b"], "").contains("wrapping_token_ttl              5m\n"));
+    good(&["secrets", "enable", "-path=old", "-version=1", "kv"], "");
+    good(&["kv", "put", "old/x", "a=b"], "");
+    assert_eq!(good(&["kv", "get", "-field=a", "old/x"], ""), "b");
+    good(&["secrets", "disable", "old"], "");
+    good(&["operator", "rotate"], "");
+
+    let bench = ["bench", "--keys=20", "--duration=0.1", "--warm-up=0", "--connections=4", "--format=json"];
+    let report = good(&[&bench[..], &["--workload=read,write,mix,list"]].concat(), "");
+    let report: Value = serde_json::from_str(&report).unwrap();
+    for result in report["results"].as_array().unwrap() {
+        assert_eq!(result["server"]["errors"], json!({}), "{result}");
+    }
+    let methods = good(&["auth", "list", "-format=json"], "");
+    let logins = "--workload=approle,approle-batch,jwt,jwt-batch,kubernetes,kubernetes-batch";
+    let report = good(&[&bench[..], &[logins, "--callers=2", "--rounds=1"]].concat(), "");
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert_eq!(report["results"].as_array().unwrap().len(), 6);
+    for result in report["results"].as_array().unwrap() {
+        assert_eq!(result["server"]["errors"], json!({}), "{result}");
+    }
+    assert_eq!(good(&["auth", "list", "-format=json"], ""), methods);
+    assert_eq!(code(&["list", "identity/entity/id"]), Some(2), "no entity is left");
+    let tokens = || good(&["list", "auth/token/accessors"], "").lines().count();
+    let before = tokens();
+    good(&["bench", "--workload=approle", "--callers=2", "--populate=10"], "");
+    assert_eq!(tokens(), before + 2 + 10);
+    server.stop();
+    assert_eq!(code(&["status"]), Some(1));
+}
+
+#[test]
+fn a_development_server_has_the_secrets_of_a_file_as_it_is_now() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, file) = (home.path(), home.path().join("secrets.yaml"));
+    let arguments =
+        ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0", "--dev-secrets=secrets.yaml"];
+    let missing = run(home, &[&["server"], &arguments[..]].concat(), "");
+    assert!(!missing.status.success() && String::from_utf8_lossy(&missing.stderr).contains("secrets.yaml"));
+    std::fs::write(&file, "app/db:\n\tpassword: hunter2\n").unwrap();
+    let wrong = String::from_utf8(run(home, &[&["server"], &arguments[..]].concat(), "").stderr).unwrap();
+    assert!(wrong.contains("secrets.yaml, line 2, column 1") && !wrong.contains("hunter2"), "{wrong}");
+
+    std::fs::write(&file, "app/db:\n  password: one\n").unwrap();
+    let server = Server::start(home, &arguments, "kv list dev");
+    let address = format!("--address={}", server.said("Address:"));
+    good(home, &[&address, "login", "-no-print"], "root");
+    let password = || good(home, &[&address, "kv", "get", "-field=password", "dev/app/db"], "");
+    assert_eq!(password(), "one");
+    std::fs::write(&file, "app:\n  db: {password: two}\n").unwrap();
+    assert_eq!(password(), "two");
+    let refused = run(home, &[&address, "kv", "put", "dev/app/db", "password=three"], "");
+    assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("change them there"));
+    server.stop();
+}
+
+#[test]
+fn one_thing_is_not_taken_for_another() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
+    let server = Server::start(home, &arguments, "kv get");
+    let address = format!("--address={}", server.said("Address:"));
+    good(home, &[&address, "login", "-no-print"], "root");
+    let good = |arguments: &[&str]| good(home, &[&[address.as_str()], arguments].concat(), "");
+
+    good(&["kv", "put", "secret/job", "a=1"]);
+    good(&["kv", "put", "secret/job ", "a=2"]);
+    good(&["kv", "delete", "secret/job "]);
+    assert_eq!(good(&["kv", "get", "-field=a", "secret/job"]), "1");
+
+    good(&["kv", "metadata", "put", "-delete-version-after=1h", "secret/ends"]);
+    good(&["kv", "put", "secret/ends", "z=1", "a=2"]);
+    assert!(good(&["kv", "get", "secret/ends"]).contains("to be deleted at"));
+    good(&["kv", "rollback", "-version=1", "secret/ends"]);
+    assert_eq!(good(&["kv", "get", "-format=yaml", "-field=data", "secret/ends"]), "a: \"2\"\nz: \"1\"\n");
+
+    let wrapping = good(&["kv", "get", "-wrap-ttl=60s", "-field=wrapping_token", "secret/job"]);
+    assert_eq!(good(&["unwrap", "-format=json", "-field=data", &wrapping]), "{\n  \"a\": \"1\"\n}\n");
+
+    std::fs::write(home.join("app.json"), "\u{feff}{\r\n  \"password\": \"hunter2\"\r\n}\r\n").unwrap();
+    good(&["kv", "put", "secret/app", "@app.json"]);
+    assert_eq!(good(&["kv", "get", "-field=password", "secret/app"]), "hunter2");
+    std::fs::write(home.join("app.hcl"), "\u{feff}path \"secret/data/app\" {\r\n  capabilities = [\"read\"]\r\n}\r\n")
+        .unwrap();
+    good(&["policy", "write", "app", "app.hcl"]);
+    let token = good(&["token", "create", "-policy=app", "-field=token"]);
+    assert_eq!(good(&["token", "capabilities", &token, "secret/data/app"]), "read\n");
+    server.stop();
+}
+
+#[test]
+fn a_first_start_is_guided_and_what_was_kept_is_there_after_the_next() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let arguments = ["--data=kept", "--listen=127.0.0.1:0"];
+    let server = Server::start(home, &arguments, "kv get");
+    assert_eq!(run(home, &["operator", "init", "-status"], "").status.code(), Some(2));
+    let token = good(home, &["operator", "init", "-field=root_token"], "");
+    good(home, &["login", "-no-print"], &token);
+    good(home, &["secrets", "enable", "-path=secret", "kv-v2"], "");
+    good(home, &["kv", "put", "secret/app/db", "password=-"], "hunter2");
+    server.stop();
+    let server = Server::start(home, &arguments, "ready");
+    assert_eq!(good(home, &["kv", "get", "-field=password", "secret/app/db"], ""), "hunter2");
+    server.stop();
+    let report: Value = serde_json::from_str(&good(home, &["audit", "verify", "kept/audit"], "")).unwrap();
+    assert_eq!(report["ok"], true);
+}
+
+#[test]
+fn keys_that_nobody_could_see_are_not_lost_in_silence() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let _server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
+    let said = |output: Output| String::from_utf8(output.stderr).unwrap();
+    assert!(said(run(home, &["operator", "init", "-field=token"], "")).contains("root_token"));
+    assert_eq!(run(home, &["operator", "init", "-status"], "").status.code(), Some(2));
+    let init_unseen = |home: &Path| {
+        let (reader, closed) = std::io::pipe().unwrap();
+        drop(reader);
+        said(keyward(home).args(["operator", "init", "-format=json"]).stdout(closed).output().unwrap())
+    };
+    let lost = init_unseen(home);
+    assert!(lost.contains("broken pipe") && lost.contains("empty its data folder"), "{lost}");
+
+    // A key file still opens its server.
+    let other = tempfile::tempdir().unwrap();
+    let _server = Server::start(other.path(), &["--data=kept", "--listen=127.0.0.1:0"], "kv get");
+    let lost = init_unseen(other.path());
+    assert!(lost.contains("generate-root") && !lost.contains("empty"), "{lost}");
+    let token = good(other.path(), &["operator", "generate-root", "-key-file=kept/seal/key", "-field=token"], "");
+    good(other.path(), &["login", "-no-print"], &token);
+}
+
+#[test]
+fn the_first_steps_with_a_passphrase_are_those_that_are_needed() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=passphrase"], "kv get");
+    assert!(!server.greeting.contains("operator unseal"), "{}", server.greeting);
+    let token = good(home, &["operator", "init", "-field=root_token"], "correct horse");
+    good(home, &["login", "-no-print"], &token);
+    server.stop();
+}
+
+#[test]
+fn a_development_server_listens_where_it_is_told() {
+    let home = tempfile::tempdir().unwrap();
+    let server = Server::start(home.path(), &["--dev", "--listen=127.0.0.1:0"], "kv get");
+    assert!(!server.said("Address:").ends_with(":8200"), "{}", server.greeting);
+    server.stop();
+}
+
+#[test]
+fn another_server_at_a_remembered_address_is_believed_as_before() {
+    let home = tempfile::tempdir().unwrap();
+    let servers = ["one", "other"].map(|name| {
+        let home = home.path().join(name);
+        std::fs::create_dir(&home).unwrap();
+        (Server::start(&home, &["--data=data", "--listen=127.0.0.1:0"], "kv get"), home.join("data/tls/ca.pem"))
+    });
+    let [(one, gone), (other, known)] = &servers;
+    let address = other.said("listens on");
+    std::fs::write(home.path().join(".keyward-server"), json!({"address": address, "ca": gone}).to_string()).unwrap();
+    let status = |address: &str, known: &Path| {
+        let output =
+            keyward(home.path()).arg("status").env("KEYWARD_ADDR", address).env("SSL_CERT_FILE", known).output();
+        output.unwrap().status.code()
+    };
+    assert_eq!(status(&address, known), Some(2), "not initialised");
+    assert_eq!(status(&address, gone), Some(1), "nobody vouches for it");
+    assert_eq!(status(&one.said("listens on"), gone), Some(2));
+}
+
+#[test]
+fn a_root_token_that_is_gone_comes_back_from_the_key_file_as_does_a_sealed_server() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let arguments = ["--data=kept", "--listen=127.0.0.1:0"];
+    let server = Server::start(home, &arguments, "kv get");
+    let refused = run(home, &["operator", "init", "-key-shares=5", "-key-threshold=3"], "");
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(said.contains("keyward operator init -recovery-shares=5 -recovery-threshold=3"), "{said}");
+    let made: Value = serde_json::from_str(&good(home, &["operator", "init", "-format=json"], "")).unwrap();
+    assert_eq!((&made["unseal_keys_b64"], &made["recovery_keys_threshold"]), (&json!([]), &json!(0)), "{made}");
+    let root = made["root_token"].as_str().unwrap();
+
+    // What outlives the root token, and what is said when that goes.
+    good(home, &["login", "-no-print"], root);
+    good(home, &["policy", "write", "admin", "-"], "path \"*\" { capabilities = [\"read\", \"update\", \"sudo\"] }");
+    let admin = ["token", "create", "-orphan", "-policy=admin", "-period=768h", "-field=token"];
+    let admin = good(home, &admin, "");
+    let revoked = run(home, &["token", "revoke", "-self"], "");
+    let said = String::from_utf8_lossy(&revoked.stderr);
+    assert!(revoked.status.success() && said.contains("the last token with the policy root"), "{said}");
+    good(home, &["login", "-no-print"], &admin);
+
+    good(home, &["operator", "seal"], "");
+    assert_eq!(run(home, &["status"], "").status.code(), Some(2));
+    good(home, &["operator", "unseal"], "");
+    good(home, &["status"], "");
+    let token = good(home, &["operator", "generate-root", "-field=token"], "");
+    assert_ne!(token, root);
+    good(home, &["login", "-no-print"], &token);
+    good(home, &["secrets", "enable", "-path=secret", "kv-v2"], "");
+    server.stop();
+
+    for (seal, is_other) in [("shamir", true), ("key_file", false)] {
+        let log = home.join("log");
+        let mut again = keyward(home);
+        again.arg("server").args(arguments).arg(format!("--seal={seal}"));
+        Server::of(again.stderr(std::fs::File::create(&log).unwrap()), "ready").stop();
+        let said = std::fs::read_to_string(&log).unwrap();
+        assert_eq!(said.contains("has another seal: keyfile"), is_other, "{said}");
+    }
+}
+
+#[test]
+fn a_development_server_that_was_sealed_opens_with_the_key_that_it_showed() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
+    let server = Server::start(home, &arguments, "kv get");
+    let (address, key) = (format!("--address={}", server.said("Address:")), server.said("Unseal key:"));
+    good(home, &[&address, "login", "-no-print"], "root");
+    good(home, &[&address, "operator", "seal"], "");
+    good(home, &[&address, "operator", "unseal"], &key);
+    good(home, &[&address, "status"], "");
+    server.stop();
+}
+
+#[test]
+fn a_configuration_is_checked_with_the_files_that_it_names() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let check = |text: &str| {
+        std::fs::write(home.join("c.toml"), text).unwrap();
+        let output = run(home, &["server", "-config=c.toml", "check-config"], "");
+        let told = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8(told).unwrap())
+    };
+    let (code, told) = check("\u{feff}data = \"kept\"\r\n\r\n[listen]\r\naddress = \"localhost:8200\"\r\n");
+    assert_eq!((code, told.as_str()), (Some(0), "the configuration is fine\n"));
+    let (code, told) = check("[listen]\nadress = \"127.0.0.1:8200\"");
+    assert_eq!(code, Some(1));
+    assert!(
+        told.contains("c.toml: line 2: there is no setting `listen.adress`; did you mean `listen.address`?"),
+        "{told}"
+    );
+
+    assert_eq!(run(home, &["server", "check-config", "-config=c.toml"], "").stderr, told.as_bytes());
+
+    std::fs::write(home.join("key"), "not a key").unwrap();
+    let (code, told) = check("seal.key_file = \"key\"");
+    assert_eq!(code, Some(1));
+    assert!(told.contains("key: not a key"), "{told}");
+    std::fs::write(home.join("key"), "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE=").unwrap();
+    std::fs::set_permissions(home.join("key"), std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+    let (code, told) = check("seal.key_file = \"key\"");
+    assert_eq!(code, Some(0));
+    assert!(told.contains("key: others may read this key"), "{told}");
+    let (code, told) = check("[listen]\ntls = \"files\"\ncertificate = \"none.pem\"\nkey = \"none.key\"");
+    assert_eq!(code, Some(1));
+    assert!(told.contains("none.pem"), "{told}");
+}
+
+#[test]
+fn holders_of_shares_get_a_root_token_together_or_one_by_one() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
+    let made: Value = serde_json::from_str(&good(home, &["operator", "init", "-format=json"], "")).unwrap();
+    let shares: Vec<&str> = made["unseal_keys_b64"].as_array().unwrap().iter().map(|s| s.as_str().unwrap()).collect();
+    shares[..3].iter().for_each(|share| drop(good(home, &["operator", "unseal"], share)));
+    let generate = |more: &[&str], stdin: &str| run(home, &[&["operator", "generate-root"], more].concat(), stdin);
+    let told = |output: Output| String::from_utf8(output.stdout).unwrap();
+
+    let together = generate(&["-field=token"], &shares[2..].join("\n"));
+    good(home, &["login", "-no-print"], &told(together));
+
+    let begun: Value = serde_json::from_str(&told(generate(&["-init", "-format=json"], ""))).unwrap();
+    let busy = generate(&[], "");
+    assert!(String::from_utf8_lossy(&busy.stderr).contains("under way already"));
+    let nonce = format!("-nonce={}", begun["nonce"].as_str().unwrap());
+    let given: Vec<_> =
+        shares.iter().take(3).map(|share| told(generate(&[&nonce, "-", "-format=json"], share))).collect();
+    let last: Value = serde_json::from_str(given.last().unwrap()).unwrap();
+    let encoded = format!("-decode={}", last["encoded_token"].as_str().unwrap());
+    let otp = format!("-otp={}", begun["otp"].as_str().unwrap());
+    good(home, &["login", "-no-print"], &told(generate(&[&encoded, &otp, "-field=token"], "")));
+
+    let wrong = generate(&[], &[shares[0], shares[1], "qrs="].join("\n"));
+    assert!(!wrong.status.success());
+    assert!(told(generate(&["-status"], "")).contains("false"), "what failed is not left under way");
+    server.stop();
+}

@@ -1,0 +1,4 @@
+//! Known-answer tests and process hardening.
+
+mod hardening;
+mod vectors;

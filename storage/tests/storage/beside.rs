@@ -1,0 +1,75 @@
+//! Readers beside the writer and the thread in the background: whatever the moment, they see one state.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use keyward_model::{Change, Outcome, Row, Table};
+use keyward_storage::{Kind, Store};
+
+use crate::common::{Database, add, put, row};
+
+/// Rows that are written again and again.
+const ROWS: u8 = 12;
+const WRITES: u64 = 20_000;
+
+#[test]
+fn readers_see_one_state_whatever_goes_on_beside_them() {
+    let mut db = Database::new();
+    let (store, done) = (db.store.clone(), AtomicBool::new(false));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !done.load(Ordering::Acquire) {
+                store.settle().unwrap();
+                store.forget().unwrap();
+                store.settle().unwrap();
+                store.checkpoint(Kind::Passive).unwrap();
+            }
+        });
+        let readers = [(); 2].map(|()| scope.spawn(|| read(&store, &done)));
+        for number in 1..=WRITES {
+            write(&mut db, number);
+        }
+        done.store(true, Ordering::Release);
+        let looks = readers.map(|reader| reader.join().unwrap());
+        assert!(looks.iter().all(|looks| *looks > 10), "{looks:?}");
+    });
+    drop(store);
+    let verified = db.reopen().store.reader().unwrap().verify().unwrap();
+    assert_eq!((verified.found, verified.rows), (verified.meta.sum, ROWS.into()));
+}
+
+/// Puts the next version of a row, whose blob says which it is, and erases the one before.
+fn write(db: &mut Database, number: u64) {
+    let (key, rev) = ([(number % u64::from(ROWS)) as u8], number.div_ceil(ROWS.into()));
+    let mut changes = vec![
+        add(number, b"w", &number.to_be_bytes()),
+        put(Table::Secrets, Row { head: Some(number), ..row(&key, rev, &number.to_be_bytes()) }),
+    ];
+    changes.extend(number.checked_sub(ROWS.into()).map(|id| Change::EraseVersion { id }));
+    assert_eq!(db.change(changes), Outcome::Done);
+}
+
+/// Looks at everything until it is `done`; how often it could.
+fn read(store: &Store, done: &AtomicBool) -> usize {
+    let reader = store.reader().unwrap();
+    let mut looks = 0;
+    while !done.load(Ordering::Acquire) {
+        reader.pin().unwrap();
+        let newest = reader.meta().unwrap().last_version;
+        let rows = reader.scan(Table::Secrets, None, 100).unwrap();
+        assert_eq!(rows.len() as u64, newest.min(ROWS.into()));
+        for row in rows {
+            let (again, blob) = reader.secret(&row.key).unwrap().unwrap();
+            assert_eq!(again, row);
+            assert_eq!(blob.unwrap().payload, row.body, "the blob that the row names");
+            assert!(row.head.unwrap() + u64::from(ROWS) > newest, "a row of before");
+        }
+        let blobs = reader.versions_after(0, 100).unwrap();
+        assert_eq!(blobs.len() as u64, newest.min(ROWS.into()));
+        reader.unpin().unwrap();
+        let verified = reader.verify().unwrap();
+        assert_eq!(verified.found, verified.meta.sum);
+        looks += 1;
+    }
+    looks
+}

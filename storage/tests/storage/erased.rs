@@ -1,0 +1,210 @@
+//! What was destroyed is in no file any more, wherever SQLite moved it before.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use keyward_model::{Change, Entropy, Outcome, SeededEntropy, Table};
+use keyward_storage::Kind;
+
+use crate::common::{Database, add, put, row};
+
+const ROWS: u64 = 4000;
+
+/// Bytes that name what they belong to, again and again, so that a part of them is enough to know it by.
+fn marked(number: u64, times: usize) -> Vec<u8> {
+    format!("<{number:08}>").repeat(times).into_bytes()
+}
+
+/// Without an order, as sealed names are.
+fn key(number: u64) -> Vec<u8> {
+    let mut key = vec![0; 32];
+    SeededEntropy::new(number).fill(&mut key);
+    key
+}
+
+fn is_erased(number: u64) -> bool {
+    number % 3 == 1
+}
+
+/// A secret with one version each, a few of them at a time; then a third of them goes.
+fn fill_and_erase(db: &mut Database) {
+    let numbers: Vec<u64> = (1..=ROWS).collect();
+    for some in numbers.chunks(100) {
+        let made = some.iter().flat_map(|number| {
+            // Of all sizes: SQLite moves the more for that.
+            let key = key(*number);
+            let times = 5 + usize::from(key[0]) % 56;
+            let version = add(*number, &marked(*number, 6), &marked(*number, times));
+            [version, put(Table::Secrets, row(&key, 1, &marked(*number, times)))]
+        });
+        assert_eq!(db.settle(made.collect()), Outcome::Done);
+    }
+    for some in numbers.chunks(100) {
+        let gone = some.iter().filter(|number| is_erased(**number)).flat_map(|number| {
+            let version = Change::EraseVersion { id: *number };
+            [version, Change::Remove { table: Table::Secrets, key: key(*number), rev: 1 }]
+        });
+        assert_eq!(db.settle(gone.collect()), Outcome::Done);
+    }
+}
+
+/// Whose bytes are in the files of `folder`.
+fn found(folder: &Path) -> BTreeSet<u64> {
+    let mut found = BTreeSet::new();
+    for name in ["state.db", "state.db-wal"] {
+        let bytes = fs::read(folder.join(name)).unwrap_or_default();
+        let marks = bytes.windows(10).filter(|part| part[0] == b'<' && part[9] == b'>');
+        found.extend(marks.filter_map(|part| std::str::from_utf8(&part[1..9]).ok()?.parse::<u64>().ok()));
+    }
+    found
+}
+
+/// Those of them that were erased.
+fn left(folder: &Path) -> Vec<u64> {
+    found(folder).into_iter().filter(|number| is_erased(*number)).collect()
+}
+
+#[test]
+fn what_was_moved_before_it_was_erased_is_gone_too() {
+    let mut db = Database::new();
+    fill_and_erase(&mut db);
+    assert!(db.store.checkpoint(Kind::Truncate).unwrap().complete);
+    let kept = (1..=ROWS).filter(|number| !is_erased(*number)).count();
+    assert_eq!(found(db.folder.path()).len() - left(db.folder.path()).len(), kept, "the search finds what is there");
+    assert_eq!(left(db.folder.path()), [] as [u64; 0]);
+}
+
+/// What an older keyward left: the same tables, changed without looking after what stays behind.
+fn soil(file: &Path) {
+    let connection = rusqlite::Connection::open(file).unwrap();
+    connection.pragma_update(None, "secure_delete", 1).unwrap();
+    let fill = "INSERT INTO secrets(key, rev, grp, body) VALUES (?1, 1, x'', ?2)";
+    for number in 1..=ROWS {
+        let key = key(number);
+        let body = marked(number, 5 + usize::from(key[0]) % 56);
+        connection.execute(fill, (key, body)).unwrap();
+    }
+    for number in (1..=ROWS).filter(|number| is_erased(*number)) {
+        connection.execute("DELETE FROM secrets WHERE key = ?1", [key(number)]).unwrap();
+    }
+}
+
+#[test]
+fn an_older_file_becomes_clean_once_it_is_open() {
+    let folder = Database::new().close();
+    soil(&folder.path().join("state.db"));
+    assert_ne!(left(folder.path()), [] as [u64; 0], "there is something to find");
+    let db = Database::open(folder);
+    let mut pieces = 1;
+    while !db.store.sweep().unwrap() {
+        pieces += 1;
+    }
+    assert!(pieces > 1);
+    assert!(db.store.checkpoint(Kind::Truncate).unwrap().complete);
+    assert_eq!(left(db.folder.path()), [] as [u64; 0]);
+    let kept = (1..=ROWS).filter(|number| !is_erased(*number));
+    assert!(kept.eq(found(db.folder.path())));
+    let connection = rusqlite::Connection::open(db.folder.path().join("state.db")).unwrap();
+    let sound: String = connection.query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap();
+    assert_eq!(sound, "ok");
+}
+
+#[test]
+fn what_a_crash_left_in_the_log_is_gone_after_the_next_start() {
+    let mut db = Database::new();
+    fill_and_erase(&mut db);
+    let copy = tempfile::tempdir().unwrap();
+    for name in ["state.db", "state.db-wal"] {
+        fs::copy(db.folder.path().join(name), copy.path().join(name)).unwrap();
+    }
+    let sum = db.writer.sum();
+    let after = Database::open(copy);
+    assert!(after.store.checkpoint(Kind::Truncate).unwrap().complete);
+    assert_eq!(left(after.folder.path()), [] as [u64; 0]);
+    assert_eq!(after.store.reader().unwrap().verify().unwrap().found, sum);
+}
+
+#[test]
+fn a_page_that_cannot_be_read_does_not_stop_the_search() {
+    let mut db = Database::new();
+    fill_and_erase(&mut db);
+    let copy = tempfile::tempdir().unwrap();
+    for name in ["state.db", "state.db-wal"] {
+        fs::copy(db.folder.path().join(name), copy.path().join(name)).unwrap();
+    }
+    let after = Database::open(copy);
+    // Pages whose bytes are not there any more: to SQLite that is a disk that does not answer.
+    let wal = fs::OpenOptions::new().write(true).open(after.folder.path().join("state.db-wal")).unwrap();
+    wal.set_len(wal.metadata().unwrap().len() / 2).unwrap();
+    while !after.store.sweep().unwrap() {}
+}
+
+/// Bytes of a value: mostly few, now and then more than a page holds.
+fn size(entropy: &SeededEntropy) -> usize {
+    let some = below(entropy, 700);
+    if below(entropy, 20) == 0 { some * 30 } else { some }
+}
+
+fn below(entropy: &SeededEntropy, end: usize) -> usize {
+    let mut bytes = [0; 4];
+    entropy.fill(&mut bytes);
+    u32::from_le_bytes(bytes) as usize % end
+}
+
+#[test]
+fn overwriting_leaves_every_page_sound() {
+    const KEYS: usize = 600;
+    /// Above the marks of rows.
+    const VERSIONS: u64 = 1_000_000;
+    let entropy = SeededEntropy::new(7);
+    let mut db = Database::new();
+    let (mut revs, mut versions, mut last) = (vec![0; KEYS], Vec::new(), 0);
+    for round in 0..300 {
+        let mut changes = Vec::new();
+        let first = below(&entropy, KEYS);
+        for number in (first..first + below(&entropy, 60)).map(|number| number % KEYS) {
+            let (table, key) = (Table::ALL[number % Table::ALL.len()], key(number as u64));
+            let rev: &mut u64 = &mut revs[number];
+            if *rev > 0 && below(&entropy, 3) == 0 {
+                changes.push(Change::Remove { table, key, rev: *rev });
+                *rev = 0;
+            } else {
+                *rev += 1;
+                changes.push(put(table, row(&key, *rev, &marked(number as u64, size(&entropy) / 10))));
+            }
+        }
+        for _ in 0..below(&entropy, 20) {
+            last += 1;
+            versions.push(last);
+            let mark = VERSIONS + last;
+            changes.push(add(last, &marked(mark, 6), &marked(mark, size(&entropy) / 10)));
+        }
+        for _ in 0..below(&entropy, 20).min(versions.len()) {
+            changes.push(Change::EraseVersion { id: versions.swap_remove(below(&entropy, versions.len())) });
+        }
+        assert_eq!(db.settle(changes), Outcome::Done);
+        match round % 20 {
+            4 | 9 => drop(db.store.checkpoint(Kind::Passive).unwrap()),
+            14 => drop(db.store.sweep().unwrap()),
+            19 => {
+                assert!(db.store.checkpoint(Kind::Truncate).unwrap().complete);
+                let is_gone = |mark: &u64| match mark.checked_sub(VERSIONS) {
+                    Some(id) => !versions.contains(&id),
+                    None => revs[usize::try_from(*mark).unwrap()] == 0,
+                };
+                let left: Vec<u64> = found(db.folder.path()).into_iter().filter(is_gone).collect();
+                assert_eq!(left, [] as [u64; 0], "after {round} rounds");
+                db = db.reopen();
+                assert_eq!(db.store.reader().unwrap().verify().unwrap().found, db.writer.sum());
+                assert_eq!(integrity(db.folder.path()), "ok");
+            }
+            _ => {}
+        }
+    }
+}
+
+fn integrity(folder: &Path) -> String {
+    let connection = rusqlite::Connection::open(folder.join("state.db")).unwrap();
+    connection.query_row("PRAGMA integrity_check", [], |row| row.get(0)).unwrap()
+}

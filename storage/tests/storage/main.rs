@@ -1,0 +1,15 @@
+//! The state database through its public interface.
+
+#![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+mod apply;
+mod beside;
+mod build;
+mod common;
+mod damage;
+mod durable;
+mod erased;
+mod model;
+mod older;
+mod reader;
+mod schema;

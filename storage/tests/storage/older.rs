@@ -1,0 +1,116 @@
+//! An older keyward, which knows the first three migrations and eleven tables, takes the place of this one and gives it back:
+//! until a row comes into a table that it does not know.
+
+use std::path::{Path, PathBuf};
+
+use keyward_model::{Change, Outcome, Table};
+use keyward_storage::{Options, StoreError, examine};
+use rusqlite::Connection;
+
+use crate::common::{Database, put, row};
+
+/// The newest migration that the older one knows.
+const KNOWN: i64 = 3;
+/// What only this one knows.
+const NEW: [Table; 7] = [
+    Table::Tenants,
+    Table::Subjects,
+    Table::PolicySets,
+    Table::Credentials,
+    Table::Grants,
+    Table::Leases,
+    Table::Works,
+];
+
+/// What an older keyward looks at before it opens a database.
+fn version(file: &Path) -> i64 {
+    Connection::open(file).unwrap().pragma_query_value(None, "user_version", |row| row.get(0)).unwrap()
+}
+
+/// Makes a database what an older keyward would have made of the same rows.
+fn age(file: &Path) {
+    let connection = Connection::open(file).unwrap();
+    for table in NEW {
+        connection.execute_batch(&format!("DROP TABLE {}", table.name())).unwrap();
+    }
+    connection.execute("DELETE FROM migrations WHERE number > ?1", [KNOWN]).unwrap();
+    assert_eq!(version(file), KNOWN);
+}
+
+fn snapshot(db: &Database, name: &str) -> PathBuf {
+    let file = db.store.directory().join(name);
+    db.store.snapshot_into(&file).unwrap();
+    file
+}
+
+#[test]
+fn an_older_one_opens_the_database_until_a_new_table_has_a_row() {
+    for table in NEW {
+        let mut db = Database::new();
+        let file = db.folder.path().join("state.db");
+        for known in Table::ALL.into_iter().filter(|table| !NEW.contains(table)) {
+            assert_eq!(db.settle(vec![put(known, row(&[1], 1, b"a"))]), Outcome::Done);
+        }
+        // It came and went before the database had it.
+        assert_eq!(db.change(vec![put(table, row(&[1], 1, b"a"))]), Outcome::Done);
+        assert_eq!(db.settle(vec![Change::Remove { table, key: vec![1], rev: 1 }]), Outcome::Done);
+        db = db.reopen();
+        assert_eq!(version(&file), KNOWN, "{table:?}");
+
+        assert_eq!(db.settle(vec![put(table, row(&[1], 1, b"a"))]), Outcome::Done);
+        assert_eq!(version(&file), KNOWN + 1, "{table:?}");
+        assert_eq!(db.settle(vec![Change::Remove { table, key: vec![1], rev: 1 }]), Outcome::Done);
+        db = db.reopen();
+        assert_eq!(version(&file), KNOWN + 1, "a log that it cannot read may follow: {table:?}");
+        let verified = db.store.reader().unwrap().verify().unwrap();
+        assert_eq!(verified.found, verified.meta.sum);
+    }
+}
+
+#[test]
+fn a_database_of_an_older_one_gets_the_new_tables() {
+    let mut db = Database::new();
+    db.settle(vec![put(Table::Secrets, row(&[1], 1, b"a"))]);
+    let mut folder = db.close();
+    let file = folder.path().join("state.db");
+    age(&file);
+    for _ in 0..2 {
+        let db = Database::open(folder);
+        assert_eq!((version(&file), db.store.reader().unwrap().count(Table::Leases).unwrap()), (KNOWN, 0));
+        folder = db.close();
+    }
+}
+
+#[test]
+fn snapshots_go_both_ways() {
+    let mut leader = Database::new();
+    leader.change(vec![put(Table::Secrets, row(&[1], 1, b"a")), put(Table::Tokens, row(&[2], 1, b"b"))]);
+    let sent = snapshot(&leader, "sent");
+    assert_eq!(version(&sent), KNOWN, "an older node takes it");
+
+    // An older leader's, on this node.
+    age(&sent);
+    let held = examine(&sent, &Options::default()).unwrap();
+    let mut node = Database::new();
+    let arrived = node.folder.path().join("arrived");
+    std::fs::copy(&sent, &arrived).unwrap();
+    drop(node.writer);
+    node.store.install(&arrived).unwrap();
+    node.writer = node.store.writer().unwrap();
+    let reader = node.store.reader().unwrap();
+    assert_eq!(reader.meta().unwrap(), held.meta);
+    assert_eq!(reader.verify().unwrap().found, held.meta.sum);
+    assert_eq!(node.settle(vec![put(Table::Grants, row(&[1], 1, b"c"))]), Outcome::Done);
+    let sent = snapshot(&node, "new");
+    assert_eq!(version(&sent), KNOWN + 1, "an older node refuses it");
+    assert!(examine(&sent, &Options::default()).is_ok());
+}
+
+#[test]
+fn rows_that_went_with_their_table_are_missed() {
+    let mut db = Database::new();
+    db.change(vec![put(Table::Leases, row(&[1], 1, b"a"))]);
+    let sent = snapshot(&db, "sent");
+    Connection::open(&sent).unwrap().execute_batch("DROP TABLE leases").unwrap();
+    assert!(matches!(examine(&sent, &Options::default()), Err(StoreError::Corrupt { .. })));
+}

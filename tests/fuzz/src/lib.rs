@@ -1,0 +1,440 @@
+//! The fuzz targets. Each takes arbitrary bytes, and fails by panicking or hanging.
+//!
+//! `fuzz/` runs them under cargo-fuzz. The test of this crate runs each for about a second.
+
+#![expect(clippy::unwrap_used, clippy::expect_used, reason = "targets fail by panicking")]
+
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use keyward_cedar as cedar;
+use keyward_crypto::{Keyring, RootKey};
+use keyward_dpop::{Expected, Key, Url};
+use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, unescape};
+use keyward_model::{Id, Row, SeededEntropy, Table, Timestamp, command};
+use keyward_policy::{Acl, Ask, Operation, Subject};
+use keyward_providers::yaml::Tree;
+use keyward_server::auth::jose::{Jwt, KeySet, Leeway};
+use keyward_server::core::request::Head;
+use keyward_server::destination::{Location, Name};
+use keyward_wire::fields::{Check, Params};
+use keyward_wire::json::{Limits, Object};
+
+pub use snapshot::{long_token, vault_snapshot};
+
+/// A target: its name, what it does with the bytes, and bytes to begin with.
+pub struct Target {
+    /// As in `fuzz/fuzz_targets`.
+    pub name: &'static str,
+    /// Takes any bytes.
+    pub run: fn(&[u8]),
+    /// Well-formed inputs from which mutations start.
+    pub corpus: fn() -> Vec<Vec<u8>>,
+}
+
+/// All targets.
+pub const TARGETS: &[Target] = &[
+    Target { name: "path", run: path, corpus: paths },
+    Target { name: "http_body", run: http_body, corpus: bodies },
+    Target { name: "hcl", run: hcl, corpus: policies },
+    Target { name: "command", run: commands, corpus: batches },
+    Target { name: "log_record", run: log_record, corpus: records },
+    Target { name: "envelope", run: envelope, corpus: envelopes },
+    Target { name: "backup", run: backup, corpus: backups },
+    Target { name: "secret_uri", run: secret_uri, corpus: uris },
+    Target { name: "destination", run: destination, corpus: destination_texts },
+    Target { name: "dpop", run: dpop, corpus: proofs },
+    Target { name: "jwt", run: jwt, corpus: jwts },
+    Target { name: "rules", run: rules, corpus: rule_texts },
+    Target { name: "yaml", run: yaml, corpus: yaml_texts },
+    Target { name: "vault_snapshot", run: vault_snapshot, corpus: snapshot::corpus },
+    Target { name: "long_token", run: long_token, corpus: snapshot::long_tokens },
+];
+
+/// A backup file; and a manifest, totals and a part, one a line, in an archive whose checksums fit.
+pub fn backup(bytes: &[u8]) {
+    for file in [bytes, &backup_of(bytes)] {
+        if let Ok(summary) = keyward_server::backup::check(file) {
+            assert_eq!(summary.bytes, file.len() as u64, "all of a sound backup was read");
+        }
+    }
+}
+
+fn backup_of(bytes: &[u8]) -> Vec<u8> {
+    let mut lines = bytes.splitn(3, |byte| *byte == b'\n');
+    let [manifest, totals, part] = [(); 3].map(|()| lines.next().unwrap_or_default());
+    let members = [
+        ("meta.json", manifest),
+        ("state/000001", part),
+        ("totals.json", totals),
+        ("SHA256SUMS", &[]),
+        ("SHA256SUMS.sealed", &[0; 32]),
+    ];
+    keyward_tests::archive::pack(&members.map(|(name, content)| (name.to_owned(), content.to_vec())))
+}
+
+fn backups() -> Vec<Vec<u8>> {
+    let (id, sum) = (Id::ZERO.to_uuid(), "00".repeat(32));
+    let manifest = serde_json::json!({
+        "keyward_backup": 1, "release": "1", "format": 1, "created": 0, "domain": id, "cluster": id, "index": 1,
+        "seals": [], "sum": sum, "signature": sum, "last_version": 1, "newest": 0,
+    });
+    let totals = r#"{"rows":0,"secrets":0,"versions":1,"entries":0,"mounts":0,"policies":0,"tokens":0}"#;
+    let [blob, row] = ["\x01\x01\x01w\x01p", "\0\x05\x01k\x01\0\0\x01\x01\x01b"]
+        .map(|part| format!("{manifest}\n{totals}\n{part}").into_bytes());
+    let file = backup_of(&blob);
+    keyward_server::backup::check(&file[..]).unwrap();
+    vec![file, blob, row]
+}
+
+/// A request's verb, target and headers.
+pub fn path(bytes: &[u8]) {
+    const VERBS: &[&str] = &["GET", "LIST", "SCAN", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "get"];
+    let Some((verb, target)) = bytes.split_first() else { return };
+    let verb = VERBS[usize::from(*verb) % VERBS.len()];
+    let (Ok(method), Ok(uri)) = (Method::from_bytes(verb.as_bytes()), Uri::try_from(target)) else { return };
+    let Ok(head) = Head::read(&method, &uri) else { return };
+    assert!(!head.path().starts_with("v1/v1/v1/") || target.len() > 9, "a path grew out of nothing");
+    let mut headers = HeaderMap::new();
+    if let Ok(value) = HeaderValue::from_bytes(target) {
+        for name in ["x-vault-token", "x-vault-wrap-ttl", "content-type", "authorization"] {
+            headers.insert(HeaderName::from_static(name), value.clone());
+        }
+    }
+    let built = head.with_body(Id([1; 16]), Timestamp(0), headers, Bytes::new(), IpAddr::V4(Ipv4Addr::LOCALHOST));
+    if let Ok(request) = built {
+        assert!(!request.path.split('/').any(|segment| segment == ".." || segment == "."), "a climbing path");
+        let _token = request.token();
+        if let Ok(params) = request.parameters() {
+            params.names();
+        }
+    }
+}
+
+/// The destination of backups, a file name there, and a file with S3 credentials.
+pub fn destination(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    keyward_providers::s3::Credentials::parse(&text, "default").ok();
+    assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: a name leaves its folder");
+    if let Ok(location) = Location::try_from(text.into_owned()) {
+        assert_eq!(Location::try_from(location.to_string()), Ok(location));
+    }
+}
+
+fn destination_texts() -> Vec<Vec<u8>> {
+    let name = Name::new(Timestamp(0), Id([1; 16]), false).to_string();
+    let credentials = "[default]\naws_access_key_id = a\naws_secret_access_key = 'b'\n";
+    ["s3://bucket/a/b", "/var/backups", &name, credentials].map(Vec::from).into()
+}
+
+/// A JSON or form body, and the coercion of its fields.
+pub fn http_body(bytes: &[u8]) {
+    if let Ok(Some(object)) = Object::parse(bytes, &Limits::DEFAULT) {
+        let text = object.raw().text().to_owned();
+        let again = Object::parse(text.as_bytes(), &Limits::DEFAULT);
+        assert!(matches!(&again, Ok(Some(second)) if second.len() == object.len()), "{text}: does not read back");
+        coerce(&Params::from_body(Some(object), Check::Handler));
+    }
+    if let Ok(params) = Params::from_form(bytes, Check::Existence) {
+        coerce(&params);
+    }
+    if let Ok(query) = std::str::from_utf8(bytes) {
+        coerce(&Params::from_query(query, Check::Handler));
+    }
+}
+
+fn coerce(params: &Params<'_>) {
+    for name in params.names().iter().take(32) {
+        drop(params.string(name));
+        drop(params.int(name));
+        drop(params.bool(name));
+        drop(params.duration(name));
+        drop(params.signed_duration(name));
+        drop(params.ints(name));
+        drop(params.strings(name));
+        drop(params.map(name));
+        drop(params.pairs(name));
+        drop(params.time(name));
+    }
+}
+
+/// A policy text, and decisions under it.
+pub fn hcl(bytes: &[u8]) {
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    if let Ok(policy) = keyward_policy::text::PasswordPolicy::parse(text) {
+        assert!((4..=100).contains(&policy.generate(&SeededEntropy::new(1)).expose().chars().count()));
+    }
+    drop(keyward_policy::text::settings(text));
+    drop(keyward_policy::text::entries(text));
+    let Ok(policy) = keyward_policy::parse(text) else { return };
+    let paths: Vec<String> = policy.rules.iter().take(4).map(|rule| format!("{rule:?}")).collect();
+    let acl = Acl::new(&[Arc::new(policy)], Timestamp(0), &Subject::default());
+    for path in paths.iter().map(String::as_str).chain(["", "secret/data/a/b", "sys/mounts", text]) {
+        for operation in [Operation::Read, Operation::List, Operation::Update, Operation::Delete] {
+            acl.decide(&Ask { operation, path, parameters: None, wrap_ttl: None });
+        }
+    }
+}
+
+/// A batch of commands as the log holds it.
+pub fn commands(bytes: &[u8]) {
+    if let Ok(batch) = command::decode_batch(bytes) {
+        let again = command::decode_batch(&command::encode_batch(&batch));
+        assert!(again.is_ok(), "a batch that was read cannot be written");
+    }
+}
+
+/// A record of the log's file.
+pub fn log_record(bytes: &[u8]) {
+    keyward_raft::log::record::decode_rubbish(bytes);
+}
+
+/// Sealed rows, versions and the keyring itself.
+#[expect(clippy::disallowed_methods, reason = "this fuzzes the envelope")]
+pub fn envelope(bytes: &[u8]) {
+    let Ground { root, ring } = ground();
+    let row = Row { key: b"key".to_vec(), rev: 1, group: Vec::new(), due: None, head: None, body: bytes.to_vec() };
+    assert!(ring.open_row(Table::Tokens, &row).is_err(), "a row opens in a place it was not sealed for");
+    let (wrapped, payload) = bytes.split_at(bytes.len().min(usize::from(bytes.first().copied().unwrap_or(0))));
+    assert!(ring.open_version(Id([9; 16]), 7, wrapped, payload).is_err(), "a version opens in a foreign place");
+    assert!(Keyring::open_from(root, Id([3; 16]), bytes).is_err(), "a keyring opens in a foreign domain");
+    keyward_crypto::keyring::row_epoch(bytes);
+    keyward_crypto::keyring::wrap_epoch(bytes);
+}
+
+/// A document of rules in either language, and what its rules say.
+pub fn rules(bytes: &[u8]) {
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    let scheme_of = |name: &str| (name == "secret").then(|| "keyward+kv2".to_owned());
+    let site = cedar::Site { tenant: "acme", revision: 1, scheme_of: &scheme_of };
+    for language in [cedar::Language::Json, cedar::Language::Cedar] {
+        let document = cedar::Document { name: "fuzz".to_owned(), language, text: text.to_owned() };
+        let compiled = match cedar::Compiled::read(&document, &site) {
+            Ok(compiled) => Arc::new(compiled),
+            Err(faults) => {
+                assert!(
+                    !faults.is_empty() && faults.iter().all(|fault| fault.line > 0 && fault.column > 0),
+                    "{faults:?}"
+                );
+                continue;
+            }
+        };
+        let home = cedar::Home { tenant: "acme".to_owned(), suspended: false, strict: false };
+        let set = cedar::RuleSet::new(home, &[compiled]);
+        let principal = cedar::Principal { name: "service:prod:api".to_owned(), ..cedar::Principal::default() };
+        let place = cedar::Place { scheme: "keyward+kv2", mount: "secret", path: "prod/a/b" };
+        let resource = cedar::Resource::Secret(place, &cedar::Attributes::DEFAULT);
+        let circumstances = &cedar::Circumstances::at(Timestamp(0));
+        let ask = cedar::Ask { principal: &principal, action: cedar::Action::Read, resource, circumstances };
+        let explained = set.explain(&ask, &serde_json::Map::new());
+        assert_eq!(explained.decision, set.decide(&ask), "{text}: explained as another decision");
+    }
+}
+
+/// A secret URI in each of its forms, and the resource name made of it.
+pub fn secret_uri(bytes: &[u8]) {
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
+    for form in [Form::Secret, Form::Prefix, Form::Pattern] {
+        for parse in [SecretUri::parse, SecretUri::parse_legacy] {
+            let Ok(uri) = parse(text, form) else { continue };
+            let canonical = uri.to_string();
+            assert!(canonical.len() <= URI_BYTES_MAX && canonical.bytes().all(|b| b.is_ascii_graphic()), "{canonical}");
+            assert_eq!(SecretUri::parse(&canonical, form).as_ref(), Ok(&uri), "{canonical}: does not read back");
+            if let Ok(arn) = uri.to_arn("acme") {
+                assert_eq!(SecretUri::from_arn(&arn), Ok(("acme", uri)), "{arn}: does not read back");
+            }
+        }
+    }
+    drop(SecretUri::from_arn(text));
+    if let Some(stored) = unescape(text) {
+        let mut again = String::new();
+        escape(&stored, &mut again);
+        assert_eq!(again, text, "two texts for one path");
+    }
+}
+
+/// The value of a `DPoP` field, and an address in it.
+pub fn dpop(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let url = Url::parse(&text).or_else(|| Url::parse(PROVEN)).expect("a good address");
+    assert_eq!(Url::parse(&url.to_string()).as_ref(), Some(&url), "{url}: does not read back");
+    let expected = Expected { method: "GET", url: &url, token: "t", jkt: None };
+    if keyward_dpop::verify(bytes, &expected, Timestamp(0)).is_ok() {
+        assert!(proofs().iter().any(|proof| proof == bytes), "{text}: nobody signed this");
+    }
+}
+
+/// A JWT, a JWK set, or PEM keys.
+pub fn jwt(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes).into_owned();
+    drop(serde_json::from_slice(bytes).map(|document| KeySet::from_jwks(&document)));
+    drop(KeySet::from_pem(std::slice::from_ref(&text)));
+    let Ok(token) = Jwt::parse(&text) else { return };
+    drop(token.unverified_claims().map(|claims| claims.check_times(Timestamp(0), Leeway::default())));
+    let keys = KeySet::from_pem(&[ISSUER_KEY.to_owned()]).expect("a good key");
+    assert!(keys.verify(&token).is_err(), "{text}: the issuer signed nothing");
+}
+
+const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEH1uKlLwvabnQPPd9ofmnB2aqO7HO\n\
+                          IlepBuAK29gctoKXDaTmUcN8q037F/f51VE3K0Gmj3pyvpRtO9ZfVkvX6A==\n-----END PUBLIC KEY-----\n";
+
+/// Proofs of a key are JWTs, too.
+fn jwts() -> Vec<Vec<u8>> {
+    let (n, x) = ("_".repeat(344), "A".repeat(43));
+    let set = serde_json::json!({"keys": [{"kty": "RSA", "n": n, "e": "AQAB"}, {"kty": "EC", "crv": "P-256", "x": x, "y": x}]});
+    [proofs(), vec![ISSUER_KEY.into(), set.to_string().into_bytes()]].concat()
+}
+
+const PROVEN: &str = "https://keyward.example/v1/secret/data/a";
+
+struct Ground {
+    root: RootKey,
+    ring: Keyring,
+}
+
+fn ground() -> &'static Ground {
+    static GROUND: OnceLock<Ground> = OnceLock::new();
+    GROUND.get_or_init(|| {
+        let entropy = SeededEntropy::new(7);
+        Ground { root: RootKey::generate(&entropy), ring: Keyring::generate(Id([2; 16]), Timestamp(0), &entropy) }
+    })
+}
+
+fn paths() -> Vec<Vec<u8>> {
+    [
+        "\0/v1/secret/data/a/b?version=2",
+        "\u{1}/v1/secret/metadata/%E2%82%AC/x",
+        "\0/v1/secret/metadata/?list=true&limit=3&after=a",
+        "\u{3}/v1/sys//mounts/../x/./y",
+        "\u{4}/v1/%2e%2e/%2f%2f/sys/raw?help=1;x=%zz",
+        "\0/ui/",
+        "\u{5}*",
+    ]
+    .map(|text| text.as_bytes().to_vec())
+    .to_vec()
+}
+
+fn bodies() -> Vec<Vec<u8>> {
+    [
+        r#"{"data":{"a":"b","n":12345678901234567890,"f":-1.5e-7,"l":[1,"2",null,true]},"options":{"cas":0}}"#,
+        r#"{"ttl":"1h30m","versions":"1,2,3","meta":["a=b","c=d"],"meta":{"x":"\u00e9\ud83d\ude00"}}"#,
+        r#"{"a":1}{"b":2} [3] null"#,
+        r#"[{"deep":[[[[[[]]]]]]}]"#,
+        "ttl=5m&policies=a&policies=b%20c&x=%zz",
+        "null",
+    ]
+    .map(|text| text.as_bytes().to_vec())
+    .to_vec()
+}
+
+fn policies() -> Vec<Vec<u8>> {
+    let mut texts = vec![
+        keyward_policy::DEFAULT_POLICY.as_bytes().to_vec(),
+        b"length = 8\nrule \"charset\" {\n charset = \"ab1\"\n min-chars = 2\n}".to_vec(),
+        keyward_policy::RESPONSE_WRAPPING_POLICY.as_bytes().to_vec(),
+    ];
+    texts.extend(
+        [
+            "path \"secret/+/data/*\" {\n  capabilities = [\"read\", \"list\"] # why\n  min_wrapping_ttl = \"1m\"\n}",
+            "path \"a\" { denied_parameters = { \"x\" = [\"1\", 2, true] } required_parameters = [\"y\"] /* c */ }",
+            "{\"path\": {\"secret/*\": {\"capabilities\": [\"create\"], \"allowed_parameters\": {\"*\": []}}}}",
+            "path \"t/{{identity.entity.id}}\" { policy = <<EOF\nwrite\nEOF\n}",
+        ]
+        .map(|text| text.as_bytes().to_vec()),
+    );
+    texts
+}
+
+fn batches() -> Vec<Vec<u8>> {
+    vec![command::encode_batch(&[]), vec![1, 1, 0, 0, 0, 0], vec![2, 0]]
+}
+
+fn records() -> Vec<Vec<u8>> {
+    vec![vec![1; 64], vec![0; 64], [&[16, 0, 0, 0][..], &[7; 60]].concat()]
+}
+
+#[expect(clippy::disallowed_methods, reason = "this fuzzes the envelope")]
+fn envelopes() -> Vec<Vec<u8>> {
+    let Ground { root, ring } = ground();
+    let entropy = SeededEntropy::new(8);
+    let version = ring.seal_version(Id([1; 16]), 7, b"value", &entropy);
+    vec![
+        ring.seal_row(Table::Secrets, b"key", 1, b"", None, None, b"row", &entropy),
+        [&[version.wrapped.len() as u8][..], &version.wrapped, &version.payload].concat(),
+        ring.seal_to(root, &entropy),
+    ]
+}
+
+fn proofs() -> Vec<Vec<u8>> {
+    static PROOF: OnceLock<String> = OnceLock::new();
+    let proof = PROOF.get_or_init(|| {
+        let entropy = SeededEntropy::new(9);
+        let key = Key::generate(&entropy).expect("a key");
+        key.prove("GET", PROVEN, "t", Some("n"), Timestamp(0), &entropy).expect("a proof")
+    });
+    vec![proof.clone().into_bytes(), PROVEN.into(), b"HTTP://[::1]:80/%7e/%2F?x#y".to_vec()]
+}
+
+fn rule_texts() -> Vec<Vec<u8>> {
+    [
+        r#"{"id":"api","effect":"allow","principal":"service:prod:api","actions":["secrets:read"],"resources":["prod/a/*"],
+ "conditions":{"purpose":["charge"],"sourceIp":["10.0.0.0/8"],"timeOfDay":{"start":"08:00","end":"18:00"}},
+ "grant":{"ttlSeconds":300,"revalidate":"interval:60"},"obligations":[{"type":"custom","properties":{"n":1}}]}"#,
+        r#"[{"id":"no","effect":"deny","principals":["*"],"actions":["secrets:*"],"resources":["secret/x#key","*"]}]"#,
+        r#"@id("a") @max_uses("5") permit (principal is Keyward::Workload, action in [Keyward::Action::"read"], resource)
+when { context has purpose && ["charge"].contains(context.purpose) } unless { context.mfa_age_s + 1 > 7 }; // done
+@id("b") forbid (principal, action, resource) when { if context has key then context.key == "\u{41}" else true };"#,
+    ]
+    .map(|text| text.as_bytes().to_vec())
+    .to_vec()
+}
+
+fn uris() -> Vec<Vec<u8>> {
+    [
+        "openbao+kv2://secret/app/a%20b#token%7b1%7D?version=12",
+        "keyward+kv2://secret/prod/payments/db?alias=blue-2",
+        "keyward+kv2://secret/prod/*",
+        "yaml://secret/env/#MY_API_KEY?version=1&alias=next",
+        "file:primary:db-conn-string",
+        "auth:v1:resource:secret:acme/openbao+kv2/secret:app/my%20key",
+    ]
+    .map(|text| text.as_bytes().to_vec())
+    .to_vec()
+}
+
+/// A YAML file with secrets: whatever is listed is there, and has texts.
+pub fn yaml(bytes: &[u8]) {
+    let Ok(tree) = Tree::parse(bytes) else { return };
+    let mut folders = vec![String::new()];
+    while let Some(folder) = folders.pop() {
+        let names = tree.list(&folder);
+        assert!(folder.is_empty() || !names.is_empty(), "an empty folder is listed");
+        for name in names {
+            let path = format!("{folder}{name}");
+            if path.ends_with('/') {
+                folders.push(path);
+                continue;
+            }
+            let entries = tree.entries(&path).map(|entries| Object::parse(entries.expose(), &Limits::DEFAULT));
+            assert!(matches!(entries, Some(Ok(Some(_)))), "what is listed is no secret");
+        }
+    }
+}
+
+fn yaml_texts() -> Vec<Vec<u8>> {
+    let texts = [
+        "prod:\n  app/db:\n    password: hunter2 # old\n    port: 5432\n  app:\n    cache: {host: \"c\\x41\", 'it''s': }\n",
+        "---\r\na/b:\r\n  key: |-\r\n    one\r\n    two\r\n  text: >+\r\n    one\r\n\r\n...\r\n",
+        "%YAML 1.2\n--- {? a : {x: &b 1}, c: *b, d: !!str [1, 2]}\n",
+    ];
+    let mut all: Vec<Vec<u8>> = texts.iter().map(|text| text.as_bytes().to_vec()).collect();
+    all.push("\u{feff}a:\n  x: ä".encode_utf16().flat_map(u16::to_le_bytes).collect());
+    all
+}

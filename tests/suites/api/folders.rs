@@ -1,0 +1,85 @@
+//! Secrets in files, as developers and machines have them: a server with a configuration, the command line, a grant by URI, and
+//! files that change meanwhile.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
+
+use keyward_tests::server::{Server, binary};
+use serde_json::{Value, json};
+
+/// Runs the command line and gives what it printed; what it complained about, if it failed.
+fn keyward(server: &Server, token: &str, home: &Path, words: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(binary());
+    command.env_clear().env("HOME", home).env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", token);
+    let output = command.args(words).output().unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+#[test]
+fn secrets_in_files_are_used_like_others() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, files) = (home.path(), home.path().join("files"));
+    let volume = files.join("db");
+    for (folder, password) in [("..1", "one\n"), ("..2", "two\n")] {
+        fs::create_dir_all(volume.join(folder)).unwrap();
+        fs::write(volume.join(folder).join("password"), password).unwrap();
+    }
+    symlink("..1", volume.join("..data")).unwrap();
+    symlink("..data/password", volume.join("password")).unwrap();
+    fs::write(files.join("secrets.yaml"), "prod/app:\n  password: one\n  port: 5432\n").unwrap();
+    let config = home.join("keyward.toml");
+    let folder = files.display();
+    fs::write(&config, format!("[enforcement]\nyaml_vault_path = \"{folder}\"\nfile_mount_path = \"{folder}\"\n"))
+        .unwrap();
+    let (config, data) = (config.to_string_lossy(), home.join("data"));
+    let server =
+        Server::start(&["--config", &config, "--data", &data.to_string_lossy(), "--listen", "127.0.0.1:0", "--plain"]);
+    let root = server.initialise();
+    let run = |words: &[&str]| keyward(&server, &root, home, words);
+    let good = |words: &[&str]| run(words).unwrap_or_else(|why| panic!("keyward {words:?}: {why}"));
+
+    let missing = run(&["secrets", "enable", "-path=dev", "yaml", "-store=other.yaml"]).unwrap_err();
+    assert!(missing.contains("other.yaml: the YAML file is not there"), "{missing}");
+    good(&["secrets", "enable", "-path=dev", "yaml", "-store=secrets.yaml"]);
+    good(&["secrets", "enable", "-path=db", "file", "-store=db"]);
+    assert_eq!(good(&["kv", "get", "-field=port", "dev/prod/app"]), "5432");
+    assert_eq!(good(&["kv", "get", "-field=value", "db/password"]), "one");
+    assert!(good(&["kv", "list", "db"]).ends_with("password"));
+
+    let mut client = server.client().with_token(&root);
+    let mut read = |uri: &str| client.post("secrets/read", &json!({ "uri": uri })).json();
+    assert_eq!(read("yaml://dev/prod/app#password")["data"], json!({ "password": "one" }));
+    assert_eq!(read("file://db/password")["data"], json!({ "value": "one" }));
+    assert_eq!(read("yaml://dev/prod/app?version=1")["code"], "VERSION_NOT_SUPPORTED");
+    assert_eq!(read("file://dev/prod/app")["code"], "TENANT_MOUNT_MISMATCH");
+    good(&["grant", "create", "dev/prod/app", "-key=password", "-purpose=test"]);
+    let by_grant = ["grant", "read", "dev/prod/app", "-key=password", "-purpose=test", "-field=password"];
+
+    // Both change, and who reads next sees it.
+    fs::write(files.join("secrets.yaml"), "prod:\n  app: {password: two}\n").unwrap();
+    symlink("..2", volume.join("..new")).unwrap();
+    fs::rename(volume.join("..new"), volume.join("..data")).unwrap();
+    assert_eq!(good(&by_grant), "two");
+    assert_eq!(good(&["kv", "get", "-field=value", "db/password"]), "two");
+
+    // A mistake in one file is told with its place, and is none of the other mount's business.
+    fs::write(files.join("secrets.yaml"), "prod:\n  app: {password: *two}\n").unwrap();
+    let wrong = run(&["kv", "get", "dev/prod/app"]).unwrap_err();
+    assert!(wrong.contains("secrets.yaml, line 2, column 19: an alias"), "{wrong}");
+    assert!(good(&["secrets", "store", "dev"]).contains("line 2, column 19"));
+    assert_eq!(good(&["kv", "get", "-field=value", "db/password"]), "two");
+    fs::write(files.join("other.yaml"), "prod/app: {password: three}\n").unwrap();
+    good(&["secrets", "store", "-store=other.yaml", "dev"]);
+    assert_eq!(good(&["kv", "get", "-field=password", "dev/prod/app"]), "three");
+
+    let records = fs::read_dir(data.join("audit")).unwrap().map(|file| fs::read_to_string(file.unwrap().path()));
+    let records: String = records.filter_map(Result::ok).collect();
+    let records = records.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let providers: Vec<_> = records.filter(|record| record["event"] == "SECRET_PERMIT").collect();
+    for provider in ["yaml", "file"] {
+        assert!(providers.iter().any(|record| record["provider"] == provider), "{provider}: {providers:?}");
+    }
+}

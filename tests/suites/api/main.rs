@@ -1,0 +1,14 @@
+//! The HTTP API: conformance with OpenBao, auth methods, policies and malformed input.
+
+#![expect(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
+#![expect(clippy::print_stderr, reason = "tests print their measurements")]
+
+mod approle;
+mod canary;
+mod conformance;
+mod descriptors;
+mod folders;
+mod identity_templates;
+mod malformed;
+mod rules;
+mod system;

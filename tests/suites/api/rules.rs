@@ -1,0 +1,64 @@
+//! Rules in force on every node of a cluster, and the limits on a change of rules.
+
+use std::time::Duration;
+
+use keyward_tests::cluster::Cluster;
+use keyward_tests::server::Server;
+use serde_json::{Value, json};
+
+#[test]
+fn three_nodes_decide_by_an_activated_version_and_by_the_one_before_again() {
+    let cluster = Cluster::start(3);
+    let leader = cluster.await_leader(&[0, 1, 2]).0;
+    let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
+    clients[leader].post("secret/data/prod/db", &json!({"data": {"k": "v"}})).expect(200);
+    clients.iter_mut().for_each(|client| drop(client.get("secret/data/prod/db").expect(200)));
+
+    let text = "@id(\"shut\") forbid (principal, action == Keyward::Action::\"read\", resource in \
+                Keyward::Folder::\"default|keyward+kv2://secret/prod/\");";
+    let asked = cluster.others(&[leader])[0];
+    let draft =
+        clients[asked].post("policies/drafts", &json!({"changes": [{"name": "shut", "text": text}]})).expect(201);
+    let path = format!("policies/drafts/{}/activate", draft.json()["id"].as_str().unwrap());
+    for (path, body, status) in
+        [(path.as_str(), json!({"force": true}), 403), ("policies/rollback", json!({"force": true}), 200)]
+    {
+        clients[asked].post(path, &body).expect(200);
+        // No waiting: the first request to each node after the response must see the change.
+        for client in &mut clients {
+            client.get("secret/data/prod/db").expect(status);
+        }
+    }
+}
+
+#[test]
+fn a_change_that_expands_beyond_the_limits_is_refused() {
+    let server = Server::dev();
+    let mut root = server.client().with_patience(Duration::from_secs(120));
+    let purposes: Vec<_> = (0..1000).map(|n| format!("purpose-{n}")).collect();
+    let mut wide = policy(0, 32, 31);
+    wide["conditions"] = json!({ "purpose": purposes });
+    let policies: Vec<_> = (0..10).map(|id| policy(id, 32, 31)).collect();
+    let documents =
+        policies.iter().enumerate().map(|(n, policy)| json!({ "name": format!("d{n}"), "text": policy.to_string() }));
+    for (changes, limit) in [
+        (json!([{ "name": "one", "text": json!(policies).to_string() }]), "more than 5000 rules"),
+        (documents.collect(), "more than 5000 rules"),
+        (json!([{ "name": "wide", "text": wide.to_string() }]), "more than 4194304 bytes"),
+    ] {
+        let body = json!({ "changes": changes });
+        let answer = root.post("policies/validate", &body).expect(200).json();
+        assert_eq!(answer["valid"], false);
+        assert!(answer["errors"][0]["text"].as_str().is_some_and(|text| text.contains(limit)), "{answer}");
+        assert_eq!(root.post("policies/drafts", &body).json()["code"], "POLICY_INVALID");
+    }
+    let within = json!({ "changes": [{ "name": "one", "text": policy(0, 32, 31).to_string() }] });
+    assert_eq!(root.post("policies/validate", &within).expect(200).json()["valid"], true);
+}
+
+/// A JSON policy that expands to `principals` × `resources` rules.
+fn policy(id: usize, principals: usize, resources: usize) -> Value {
+    let principals: Vec<_> = (0..principals).map(|n| format!("group:g{n}")).collect();
+    let resources: Vec<_> = (0..resources).map(|n| format!("secret/f{n}/*")).collect();
+    json!({ "id": format!("p{id}"), "effect": "allow", "principals": principals, "actions": ["secrets:read"], "resources": resources })
+}

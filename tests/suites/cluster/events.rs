@@ -1,0 +1,109 @@
+//! Who watches for changes misses none, at whichever node, through restarts, and also where another store keeps the secret.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use keyward_tests::cluster::Cluster;
+use keyward_tests::server::{ROOT, Server};
+use serde_json::{Value, json};
+
+/// A stream of events, and where it is.
+struct Watch {
+    lines: BufReader<TcpStream>,
+    last: String,
+}
+
+impl Watch {
+    /// Goes on behind `last` at a node; an empty one begins with what comes next.
+    fn at(server: &Server, token: &str, last: &str) -> Self {
+        let host = server.address.strip_prefix("http://").unwrap();
+        let mut stream = TcpStream::connect(host).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let head = format!(
+            "GET /v1/events HTTP/1.1\r\nHost: {host}\r\nX-Vault-Token: {token}\r\nLast-Event-ID: {last}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).unwrap();
+        let mut watch = Self { lines: BufReader::new(stream), last: last.to_owned() };
+        if last.is_empty() {
+            watch.until("id: ");
+        }
+        watch
+    }
+
+    /// The rest of the next line that begins so.
+    fn until(&mut self, name: &str) -> String {
+        loop {
+            let mut line = String::new();
+            assert!(self.lines.read_line(&mut line).unwrap() > 0, "the stream ended");
+            if let Some(id) = line.strip_prefix("id: ") {
+                id.trim_end().clone_into(&mut self.last);
+            }
+            if let Some(rest) = line.strip_prefix(name) {
+                return rest.trim_end().to_owned();
+            }
+        }
+    }
+
+    /// What the next event says: its type, the secret and the version.
+    fn next(&mut self) -> (String, String, Option<u64>) {
+        let event: Value = serde_json::from_str(&self.until("data: ")).unwrap();
+        let text = |name: &str| event[name].as_str().unwrap_or_default().to_owned();
+        (text("type"), text("uri"), event["version"].as_u64())
+    }
+}
+
+fn created(uri: &str, version: u64) -> (String, String, Option<u64>) {
+    ("version_created".into(), uri.into(), Some(version))
+}
+
+#[test]
+fn a_watcher_goes_on_at_any_node_and_after_a_restart() {
+    let mut cluster = Cluster::start(3);
+    let (leader, _) = cluster.await_leader(&[0, 1, 2]);
+    let others = cluster.others(&[leader]);
+    let mut client = cluster.client(leader);
+    let token = client.token().to_owned();
+    let app = "keyward+kv2://secret/app";
+    let write =
+        |client: &mut keyward_tests::client::Client| client.post("secret/data/app", &json!({ "data": {} })).expect(200);
+
+    let mut watches: Vec<_> = (0..3).map(|node| Watch::at(cluster.server(node), &token, "")).collect();
+    write(&mut client);
+    let ids: Vec<_> = watches
+        .iter_mut()
+        .map(|watch| {
+            assert_eq!(watch.next(), created(app, 1));
+            watch.last.clone()
+        })
+        .collect();
+    assert!(ids.iter().all(|id| *id == ids[0]), "one id on all nodes: {ids:?}");
+
+    drop(watches);
+    write(&mut client);
+    cluster.stop(others[0]);
+    write(&mut client);
+    cluster.restart(others[0]);
+    for node in 0..3 {
+        let mut watch = Watch::at(cluster.server(node), &token, &ids[0]);
+        assert_eq!([watch.next(), watch.next()], [created(app, 2), created(app, 3)], "node {node}");
+    }
+}
+
+#[test]
+fn a_change_in_another_store_is_told_at_every_node() {
+    let (store, cluster) = (Server::dev(), Cluster::start(2));
+    let (leader, _) = cluster.await_leader(&[0, 1]);
+    let mut client = cluster.client(leader);
+    let settings = json!({ "address": store.address, "mount": "secret", "token": ROOT });
+    client.post("sys/mounts/legacy", &json!({ "type": "openbao", "store": settings })).expect(204);
+    let token = client.token().to_owned();
+    let mut watches = [0, 1].map(|node| Watch::at(cluster.server(node), &token, ""));
+    client.post("legacy/data/app/db", &json!({ "data": { "a": "b" } })).expect(200);
+    client.delete("legacy/data/app/db").expect(204);
+    for watch in &mut watches {
+        let uri = "openbao+kv2://legacy/app/db";
+        assert_eq!(watch.next(), created(uri, 1));
+        assert_eq!(watch.next(), ("secret_deleted".into(), uri.into(), None));
+    }
+}

@@ -1,0 +1,244 @@
+//! The three pods of `deploy/kubernetes/keyward.yaml` become one cluster and stay one, whatever happens to names, addresses and
+//! volumes. Network namespaces stand in for pods; command, configuration, volumes and probes are read from the manifest.
+
+mod kubelet;
+mod manifest;
+
+use std::process::Output;
+use std::time::Duration;
+
+use keyward_tests::suite;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use self::kubelet::{Kubelet, client, key};
+use self::manifest::list;
+
+const PODS: [usize; 3] = [0, 1, 2];
+
+#[test]
+fn three_pods_become_one_cluster_and_outlive_addresses_and_volumes() {
+    let Some(mut pods) = Kubelet::new() else { return };
+    PODS.into_iter().for_each(|pod| pods.start(pod));
+    for pod in PODS {
+        until("an empty pod lives", || pods.passes(pod, "startupProbe") && pods.passes(pod, "livenessProbe"));
+        assert!(!pods.passes(pod, "readinessProbe"));
+    }
+    refuses_init(&pods, 0, 503, "does not answer");
+    // The third name leads to the second pod, as a cache may say of an address that was given again.
+    pods.publish(&[(0, 0), (1, 1), (2, 1)]);
+    refuses_init(&pods, 0, 503, "leads to another node");
+    pods.publish_all();
+
+    let answers = std::thread::scope(|scope| {
+        let pods = &pods;
+        [2, 1, 0, 1, 2]
+            .map(|pod| scope.spawn(move || call(pods, pod, Method::PUT, "sys/init", "", &json!({}))))
+            .map(|asking| asking.join().unwrap())
+    });
+    let roots: Vec<_> = answers.iter().filter_map(|(_, answer)| answer["root_token"].as_str()).collect();
+    let [root] = roots[..] else { panic!("not initialised once: {answers:?}") };
+    let first = whole(&pods, root, &[]);
+    PODS.into_iter().for_each(|pod| refuses_init(&pods, pod, 400, "already initialized"));
+    succeeds(&pods.exec(1, root, &["secrets", "enable", "-path=secret", "kv-v2"]));
+    succeeds(&pods.exec(2, root, &["kv", "put", "secret/app", "word=one"]));
+    let ca = succeeds(&pods.exec(0, "", &["print", "ca"]));
+    read_through_the_service(&pods, &ca, root);
+
+    let leader = PODS.into_iter().find(|pod| get(&pods, *pod, "sys/leader", "")["is_self"] == true).unwrap();
+    pods.kill(leader);
+    pods.start(leader);
+    until("it starts while its name leads to the old address", || pods.passes(leader, "startupProbe"));
+    pods.publish_all();
+    assert_eq!(whole(&pods, root, &[]), first, "it is the member that it was");
+
+    // A rolling update.
+    for pod in [2, 1, 0] {
+        pods.delete(pod);
+        if pod == 0 {
+            pods.lose_volume(0);
+            pods.publish(&[(1, 1), (2, 2)]);
+        }
+        pods.start(pod);
+        if pod == 0 {
+            waits_for(&pods, 0, "is a member of a cluster");
+            refuses_init(&pods, 0, 400, "already initialized");
+        }
+        pods.publish_all();
+        until("the pod is ready", || pods.passes(pod, "readinessProbe"));
+    }
+    assert_eq!(whole(&pods, root, &first[..1])[1..], first[1..], "the empty pod took the place of the lost one");
+    read_through_the_service(&pods, &ca, root);
+    // The audit of a node that joined began while it waited.
+    succeeds(&pods.exec(0, root, &["audit", "verify", "/var/lib/keyward/data/audit"]));
+    for log in PODS.map(|pod| pods.log(pod)) {
+        assert!(![root, "kwj1.", key(1).trim(), key(2).trim()].iter().any(|secret| log.contains(secret)));
+        assert!(!log.contains("others may"), "the modes of the manifest are fine");
+    }
+}
+
+#[test]
+fn sealed_pods_are_reached_and_a_stranger_stays_out() {
+    let Some(mut pods) = Kubelet::new() else { return };
+    pods.configure = |text| text.replace("[seal]\n", "[seal]\nkind = \"shamir\"\npeer_unseal = true\n");
+    PODS.into_iter().for_each(|pod| pods.start(pod));
+    pods.publish_all();
+    waits_for(&pods, 1, "run `keyward operator init`");
+    let made = pods.exec(1, "", &["operator", "init", "-key-shares=1", "-key-threshold=1", "-format=json"]);
+    let made: Value = serde_json::from_str(&succeeds(&made)).unwrap();
+    let (root, share) = (made["root_token"].as_str().unwrap(), json!({ "key": made["keys"][0] }));
+    waits_for(&pods, 0, "unseal its members");
+    refuses_init(&pods, 0, 400, "already initialized");
+    assert!(pods.passes(1, "livenessProbe") && !pods.passes(1, "readinessProbe"));
+
+    // Another secret, under a name of the list.
+    pods.delete(2);
+    pods.secret[1].1 = key(3);
+    pods.start(2);
+    pods.publish_all();
+    assert_eq!(call(&pods, 1, Method::PUT, "sys/unseal", "", &share).1["sealed"], false);
+    until("the leader tried", || pods.log(1).contains("does not have the same cluster.secret_file"));
+    waits_for(&pods, 2, "does not have the same cluster.secret_file");
+    refuses_init(&pods, 2, 503, "does not have the same cluster.secret_file");
+    until("a member unseals the new one", || pods.passes(0, "readinessProbe"));
+    assert_eq!(list(&get(&pods, 1, "sys/cluster/members", root)["data"]["members"]).count(), 2);
+    pods.delete(2);
+    pods.secret[1].1 = key(2);
+    pods.start(2);
+    pods.publish_all();
+    whole(&pods, root, &[]);
+
+    assert_eq!(sealed_since(&pods, 0), 0);
+    let now = || get(&pods, 0, "sys/health", "")["server_time_utc"].as_i64().unwrap();
+    let before = now();
+    succeeds(&pods.exec(0, root, &["operator", "seal"]));
+    let since = sealed_since(&pods, 0);
+    assert!((before..=now()).contains(&since), "{since}");
+    let told = keyward_model::Timestamp(0).plus_seconds(since).rfc3339();
+    assert!(String::from_utf8_lossy(&pods.exec(0, "", &["status"]).stdout).contains(&told));
+    assert!(pods.passes(0, "livenessProbe") && !pods.passes(0, "readinessProbe"));
+    assert!(call(&pods, 0, Method::PUT, "sys/unseal", "", &share).1["keyward_sealed_since"].is_null());
+    until("it is ready again", || pods.passes(0, "readinessProbe"));
+}
+
+#[test]
+fn one_volume_or_a_backup_is_enough_to_begin_again() {
+    let Some(mut pods) = Kubelet::new() else { return };
+    PODS.into_iter().for_each(|pod| pods.start(pod));
+    pods.publish_all();
+    waits_for(&pods, 0, "run `keyward operator init`");
+    let root = &succeeds(&pods.exec(0, "", &["operator", "init", "-field=root_token"])).trim().to_owned();
+    let first = whole(&pods, root, &[]);
+    let backup = pods.http.get(url(&pods, 0, "sys/storage/raft/snapshot")).header("X-Vault-Token", root).send();
+    let backup = backup.unwrap().error_for_status().unwrap().bytes().unwrap();
+    let restore =
+        |pods: &Kubelet, pod| pods.http.put(url(pods, pod, "sys/restore")).body(backup.clone()).send().unwrap();
+
+    for pod in [0, 1] {
+        pods.kill(pod);
+        pods.lose_volume(pod);
+        pods.start(pod);
+    }
+    pods.publish_all();
+    waits_for(&pods, 0, "keyward operator recover");
+    refuses_init(&pods, 0, 400, "already initialized");
+    assert!(restore(&pods, 0).text().unwrap().contains("already initialized"));
+    pods.delete(2);
+    pods.publish(&[(0, 0), (1, 1)]);
+    refuses_init(&pods, 0, 503, "does not answer");
+    pods.publish(&[]);
+    let recover = ["keyward", "operator", "recover", "--data=/var/lib/keyward/data", "--force", "--yes"];
+    succeeds(&pods.run_instead(2, &recover));
+    pods.start(2);
+    pods.publish_all();
+    assert_eq!(whole(&pods, root, &first[..2])[2], first[2]);
+
+    drop(pods);
+    let Some(mut pods) = Kubelet::new() else { return };
+    PODS.into_iter().for_each(|pod| pods.start(pod));
+    pods.publish_all();
+    waits_for(&pods, 1, "all peers are empty");
+    restore(&pods, 1).error_for_status().unwrap();
+    PODS.into_iter().for_each(|pod| until("the pod is ready", || pods.passes(pod, "readinessProbe")));
+    assert_eq!(get(&pods, 0, "auth/token/lookup-self", root)["data"]["policies"], json!(["root"]));
+}
+
+/// Waits until all pods are ready voters of one cluster, and none of `lost` is a member. Gives their ids, by name.
+fn whole(pods: &Kubelet, root: &str, lost: &[Value]) -> Vec<Value> {
+    let mut members = Vec::new();
+    until("three pods vote", || {
+        let told = get(pods, 1, "sys/cluster/members", root);
+        members = list(&told["data"]["members"]).cloned().collect();
+        members.len() == 3
+            && members.iter().all(|member| member["role"] == "voter" && !lost.contains(&member["id"]))
+            && told["data"]["can_be_lost"] == 1
+            && PODS.iter().all(|pod| pods.passes(*pod, "readinessProbe"))
+    });
+    let ids = PODS.map(|pod| get(pods, pod, "sys/health", "")["cluster_id"].clone());
+    assert!(ids.iter().all(|id| id.is_string() && *id == ids[0]), "{ids:?}");
+    PODS.iter()
+        .map(|pod| members.iter().find(|member| member["name"] == pods.name(*pod)).unwrap()["id"].clone())
+        .collect()
+}
+
+/// Each pod serves under the Service's name and its own, to a client that trusts one authority.
+fn read_through_the_service(pods: &Kubelet, ca: &str, root: &str) {
+    let service = &pods.manifest.object("Service", "keyward")["metadata"];
+    let service = format!("{}.{}.svc", manifest::text(&service["name"]), manifest::text(&service["namespace"]));
+    for pod in PODS {
+        for name in [service.clone(), pods.manifest.host(&pods.name(pod))] {
+            let client = client().tls_certs_only([reqwest::Certificate::from_pem(ca.as_bytes()).unwrap()]);
+            let client = client.resolve(&name, (pods.address(pod), 8200).into()).build().unwrap();
+            let read = client.get(format!("https://{name}:8200/v1/secret/data/app")).header("X-Vault-Token", root);
+            assert_eq!(read.send().unwrap().json::<Value>().unwrap()["data"]["data"]["word"], "one");
+        }
+    }
+}
+
+fn sealed_since(pods: &Kubelet, pod: usize) -> i64 {
+    let page = pods.http.get(url(pods, pod, "sys/metrics?format=prometheus")).send().unwrap().text().unwrap();
+    page.lines().find_map(|line| line.strip_prefix("keyward_sealed_since_seconds ")).unwrap().parse().unwrap()
+}
+
+fn refuses_init(pods: &Kubelet, pod: usize, status: u16, why: &str) {
+    let by_shares = get(pods, pod, "sys/seal-status", "")["type"] == "shamir";
+    let body = if by_shares { json!({ "secret_shares": 1, "secret_threshold": 1 }) } else { json!({}) };
+    let answer = call(pods, pod, Method::PUT, "sys/init", "", &body);
+    assert!(answer.0 == status && answer.1.to_string().contains(why), "{answer:?}");
+}
+
+fn waits_for(pods: &Kubelet, pod: usize, what: &str) {
+    until(what, || {
+        get(pods, pod, "sys/seal-status", "")["keyward_waiting"].as_str().is_some_and(|told| told.contains(what))
+    });
+}
+
+fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let look = || {
+        is_so().then_some(()).or_else(|| {
+            suite::rest(Duration::from_millis(100)); // each look is a handshake
+            None
+        })
+    };
+    eprintln!("{what}: after {:.1?}", suite::wait_for(what, Duration::from_secs(90), look).1);
+}
+
+fn url(pods: &Kubelet, pod: usize, path: &str) -> String {
+    format!("https://{}:8200/v1/{path}", pods.address(pod))
+}
+
+fn get(pods: &Kubelet, pod: usize, path: &str, token: &str) -> Value {
+    call(pods, pod, Method::GET, path, token, &Value::Null).1
+}
+
+/// Status and body; 0 where the pod does not answer.
+fn call(pods: &Kubelet, pod: usize, method: Method, path: &str, token: &str, body: &Value) -> (u16, Value) {
+    let request = pods.http.request(method, url(pods, pod, path)).header("X-Vault-Token", token);
+    let answer = if body.is_null() { request } else { request.json(body) }.send();
+    answer.map_or((0, Value::Null), |answer| (answer.status().as_u16(), answer.json().unwrap_or_default()))
+}
+
+fn succeeds(output: &Output) -> String {
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}

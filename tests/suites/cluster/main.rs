@@ -1,0 +1,19 @@
+//! Consistency and membership under faults: crashes, partitions, slow disks, joins and upgrades.
+
+#![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+#![expect(clippy::print_stderr, reason = "tests print their measurements")]
+
+mod any_node;
+mod authority;
+mod crash;
+mod events;
+mod faults;
+mod grants;
+mod join;
+mod kubernetes;
+mod linearizable;
+mod logins;
+mod recover;
+mod repeats;
+mod replace;
+mod upgrade;

@@ -1,0 +1,116 @@
+//! Nodes of two releases in one cluster: an upgrade under load, the way back, and what ends it.
+
+use std::path::Path;
+
+use keyward_server::build::FORMAT;
+use keyward_tests::cluster::Cluster;
+use keyward_tests::load::{self, Load, Targets, Watch};
+use keyward_tests::prerequisite;
+use keyward_tests::server::binary;
+use keyward_tests::suite::Chance;
+use serde_json::{Value, json};
+
+const ALL: [usize; 3] = [0, 1, 2];
+/// Operations that must succeed before and after each step.
+const ENOUGH: u64 = 60;
+
+#[test]
+fn rolling_upgrade_and_rollback_from_format_1_fail_no_request() {
+    upgrade_from(1);
+}
+
+#[test]
+fn rolling_upgrade_and_rollback_from_format_5_fail_no_request() {
+    upgrade_from(5);
+}
+
+/// Upgrades a cluster of the older release of `format` under load, rolls it back, and upgrades it again.
+fn upgrade_from(format: u32) {
+    let Some(older) = prerequisite::older_release(format) else { return };
+    let mut cluster = Cluster::of_release(&older, 3);
+    let mut chance = Chance::announced("upgrade");
+    let name = format!("upgrade-from-{format}");
+    let load = Load::new(&name, &mut chance);
+    let targets = Targets::new(&cluster, &ALL);
+    let (mut run, ()) = load::run(&targets, &load, |watch| {
+        for release in [binary(), &older, binary()] {
+            let leader = cluster.await_leader(&ALL).0;
+            for node in cluster.others(&[leader]).into_iter().chain([leader]) {
+                exchange(&mut cluster, node, release, &targets, watch);
+            }
+        }
+    });
+    assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
+    cluster.settle();
+    run.look(&cluster, &ALL);
+    run.judge(&name, 2 * ENOUGH as usize);
+
+    // Nothing was used that an older release does not know.
+    let formats = |in_use: u32, known: u32| json!({"in_use": in_use, "known_by_all": known});
+    cluster.wait("all tell what they know", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
+    if format == FORMAT {
+        // There is no newer format to enable, and so none that shuts the older release out.
+        return;
+    }
+    // One goes back, and a new one leads.
+    let back = cluster.others(&[cluster.await_leader(&ALL).0])[0];
+    cluster.stop(back);
+    cluster.nodes[back].binary.clone_from(&older);
+    cluster.restart(back);
+    cluster.settle();
+    cluster.wait("it is known that it went back", || (told(&cluster)? == formats(format, format)).then_some(()));
+    let upgrade = |cluster: &Cluster| {
+        let leader = cluster.await_leader(&ALL).0;
+        cluster.client(leader).post("sys/cluster/formats", &json!({}))
+    };
+    let refused = upgrade(&cluster).expect(400).text();
+    assert!(refused.contains(&format!("not every member knows: `node{back}`\\n")), "{refused}");
+    assert_eq!(told(&cluster), Some(formats(format, format)));
+
+    cluster.stop(back);
+    binary().clone_into(&mut cluster.nodes[back].binary);
+    cluster.restart(back);
+    cluster.settle();
+    cluster.wait("all know it again", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
+    upgrade(&cluster).expect(204);
+    upgrade(&cluster).expect(204);
+    assert_eq!(told(&cluster), Some(formats(FORMAT, FORMAT)));
+
+    // From here on no older release comes in, old or new.
+    cluster.agree(&ALL);
+    cluster.stop(back);
+    cluster.nodes[back].binary.clone_from(&older);
+    let said = cluster.try_restart(back).unwrap_err();
+    assert!(said.contains("start the newer keyward that wrote it"), "{said}");
+    binary().clone_into(&mut cluster.nodes[back].binary);
+    cluster.restart(back);
+    cluster.settle();
+    let token = cluster.join_token(0, &json!({}));
+    let joiner = cluster.add();
+    cluster.nodes[joiner].binary.clone_from(&older);
+    let said = cluster.join(joiner, &token).unwrap_err();
+    assert!(said.contains(&format!("format {FORMAT}, which this node's release of keyward does not know")), "{said}");
+    // The token was not spent on that.
+    binary().clone_into(&mut cluster.nodes[joiner].binary);
+    cluster.join(joiner, &token).unwrap();
+    cluster.settle();
+}
+
+/// What is said of the formats by whoever leads.
+fn told(cluster: &Cluster) -> Option<Value> {
+    let leader = cluster.leader_among(&cluster.awake())?;
+    Some(cluster.ask(leader, "sys/cluster/members")?["data"]["formats"].clone())
+}
+
+/// Lets a node go on with another release, as an operator does.
+fn exchange(cluster: &mut Cluster, node: usize, release: &Path, targets: &Targets, watch: &Watch) {
+    targets.set(cluster, &cluster.others(&[node]));
+    watch.progress(ENOUGH);
+    cluster.stop(node);
+    watch.progress(ENOUGH);
+    release.clone_into(&mut cluster.nodes[node].binary);
+    cluster.restart(node);
+    cluster.settle();
+    targets.set(cluster, &ALL);
+    watch.progress(ENOUGH);
+}

@@ -1,0 +1,261 @@
+//! Clients of others, unmodified: hvac with its own suite, OpenBao's Go client, node-vault, Terraform and HashiCorp's agent.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use keyward_tests::prerequisite;
+use keyward_tests::server::{ROOT, Server, binary};
+use keyward_tests::suite;
+use serde_json::json;
+
+/// How long the agent may take until a file has what it is to have. It looks every second.
+const RENDERED_MAX: Duration = Duration::from_secs(60);
+
+#[test]
+fn hvac() {
+    let Some(python) = python() else { return };
+    run(Command::new(python).arg("-B").arg(suite::data("clients/hvac_flow.py")));
+}
+
+/// The same for secrets that stand in another store: its mount has the place of the one that hvac uses.
+#[test]
+fn hvac_before_another_store() {
+    let Some(python) = python() else { return };
+    let (store, server) = (Server::dev(), Server::dev());
+    server.client().delete("sys/mounts/secret").expect(204);
+    let elsewhere = json!({ "address": store.address, "mount": "secret", "token": ROOT });
+    server.client().post("sys/mounts/secret", &json!({ "type": "openbao", "store": elsewhere })).expect(204);
+    run_against(&server, Command::new(python).arg("-B").arg(suite::data("clients/hvac_flow.py")));
+    store.client().get("secret/data/hvac/folder/leaf").expect(200);
+}
+
+/// hvac's own integration tests, which start the binary as `vault`.
+#[test]
+fn hvac_suite() {
+    let Some(mut command) = python().map(Command::new) else { return };
+    starts_its_servers(command.arg("-B").arg(suite::data("clients/hvac_suite/run.py")).arg(suite::cache_dir("hvac")));
+}
+
+#[test]
+fn logins_by_jwt() {
+    unittest("logins", "test_jwt");
+}
+
+#[test]
+fn logins_by_browser() {
+    unittest("logins", "test_oidc");
+}
+
+#[test]
+fn logins_by_kubernetes() {
+    unittest("logins", "test_kubernetes");
+}
+
+#[test]
+fn logins_by_certificate() {
+    unittest("logins", "test_cert");
+}
+
+#[test]
+fn external_secrets() {
+    unittest("logins", "test_external_secrets");
+}
+
+#[test]
+fn terraform() {
+    unittest("terraform", "test_terraform");
+}
+
+#[test]
+fn node_vault() {
+    let Some(npm) = prerequisite::program("npm") else { return };
+    let folder = suite::scratch_dir("node");
+    for name in ["package.json", "package-lock.json", "flow.js"] {
+        std::fs::copy(suite::data("clients/node").join(name), folder.join(name)).unwrap();
+    }
+    let install = ["ci", "--ignore-scripts", "--prefer-offline", "--no-audit", "--no-fund", "--no-update-notifier"];
+    if prerequisite::require("npm", succeed(Command::new(npm).args(install).current_dir(&folder))).is_some() {
+        run(Command::new("node").arg(folder.join("flow.js")));
+    }
+}
+
+#[test]
+fn go() {
+    let Some(go) = prerequisite::program("go") else { return };
+    let (source, program) = (suite::data("clients/go"), suite::scratch_dir("go").join("client"));
+    if let Err(error) = succeed(Command::new(&go).current_dir(&source).args(["list", "-mod=readonly", "-deps", "."])) {
+        return prerequisite::skip("go", error);
+    }
+    succeed(Command::new(go).current_dir(source).args(["build", "-mod=readonly", "-o"]).arg(&program).arg("."))
+        .unwrap();
+    run(&mut Command::new(program));
+}
+
+/// Whoever revokes an agent's token and leaves it another one has its files followed up: it logs in anew.
+#[test]
+fn vault_agent_logs_in_anew() {
+    let Some(vault) = prerequisite::program("vault") else { return };
+    let server = Server::dev();
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str| folder.path().join(name);
+    let policy = "path \"secret/data/app\" { capabilities = [\"read\"] }";
+    server.client().put("sys/policies/acl/app", &json!({"policy": policy})).expect(204);
+    let leave_token = || {
+        let made = server.client().post("auth/token/create", &json!({"policies": ["app"]})).expect(200).json();
+        let token = made["auth"]["client_token"].as_str().unwrap().to_owned();
+        std::fs::write(file("token"), &token).unwrap();
+        token
+    };
+    let say = |word: &str| {
+        server.client().put("secret/data/app", &json!({"data": {"word": word}})).expect(200);
+    };
+    let method = format!("method \"token_file\" {{ config = {{ token_file_path = {:?} }} }}", file("token"));
+    std::fs::write(file("agent.hcl"), agent_config(&server, &method, &file("word"))).unwrap();
+
+    let token = leave_token();
+    say("one");
+    let _agent = Agent::start(&vault, folder.path());
+    await_word(&file("word"), "one");
+    leave_token();
+    server.client().post("auth/token/revoke", &json!({"token": token})).expect(204);
+    say("two");
+    await_word(&file("word"), "two");
+}
+
+/// A machine gets its secret id in a wrapping, which the agent opens, and has a file that follows the versions of a secret.
+#[test]
+fn vault_agent_logs_in_by_approle() {
+    let Some(vault) = prerequisite::program("vault") else { return };
+    let server = Server::dev();
+    let mut root = server.client();
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str| folder.path().join(name);
+    let policy = "path \"secret/data/app\" { capabilities = [\"read\"] }";
+    root.put("sys/policies/acl/app", &json!({"policy": policy})).expect(204);
+    root.put("secret/data/app", &json!({"data": {"word": "one"}})).expect(200);
+    root.post("sys/auth/approle", &json!({"type": "approle"})).expect(204);
+    root.post("auth/approle/role/app", &json!({"token_policies": "app", "role_id": "app-id"})).expect(204);
+    let wrap = [("X-Vault-Wrap-TTL", "5m")];
+    let made = root.call_with("POST", "auth/approle/role/app/secret-id", &wrap, Some(&json!({}))).expect(200).json();
+    std::fs::write(file("role"), "app-id").unwrap();
+    std::fs::write(file("secret"), made["wrap_info"]["token"].as_str().unwrap()).unwrap();
+    let method = format!(
+        "method \"approle\" {{ config = {{ role_id_file_path = {:?}, secret_id_file_path = {:?},
+         secret_id_response_wrapping_path = \"auth/approle/role/app/secret-id\" }} }}",
+        file("role"),
+        file("secret"),
+    );
+    std::fs::write(file("agent.hcl"), agent_config(&server, &method, &file("word"))).unwrap();
+    let _agent = Agent::start(&vault, folder.path());
+    await_word(&file("word"), "one");
+    root.put("secret/data/app", &json!({"data": {"word": "two"}})).expect(200);
+    await_word(&file("word"), "two");
+}
+
+fn await_word(file: &Path, word: &str) {
+    let is_there = || std::fs::read_to_string(file).is_ok_and(|text| text == word).then_some(());
+    let ((), took) = suite::wait_for(&format!("the agent's file says {word}"), RENDERED_MAX, is_there);
+    eprintln!("vault agent: `{word}` after {took:?}");
+}
+
+/// An agent that logs in by `method` and keeps a word of the secret `app` in a file.
+fn agent_config(server: &Server, method: &str, word: &Path) -> String {
+    format!(
+        r#"vault {{ address = {:?} }}
+auto_auth {{ {method} }}
+template_config {{ static_secret_render_interval = "1s" }}
+template {{
+  contents = "{{{{ with secret \"secret/data/app\" }}}}{{{{ .Data.data.word }}}}{{{{ end }}}}"
+  destination = {word:?}
+}}
+"#,
+        server.address,
+    )
+}
+
+/// A running agent. It is killed when this goes out of scope.
+struct Agent(Child);
+
+impl Agent {
+    fn start(vault: &Path, folder: &Path) -> Self {
+        let log = File::create(folder.join("log")).unwrap();
+        let mut command = Command::new(vault);
+        command.args(["agent", "-config"]).arg(folder.join("agent.hcl")).env("HOME", folder);
+        command.env_remove("VAULT_ADDR").env_remove("VAULT_TOKEN").env_remove("VAULT_NAMESPACE");
+        Self(command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
+    }
+}
+
+impl Drop for Agent {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+/// Runs a client against a fresh development server.
+fn run(client: &mut Command) {
+    run_against(&Server::dev(), client);
+}
+
+fn run_against(server: &Server, client: &mut Command) {
+    client.env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", ROOT);
+    for name in ["VAULT_ADDR", "VAULT_TOKEN", "VAULT_NAMESPACE", "BAO_ADDR", "BAO_TOKEN", "BAO_NAMESPACE"] {
+        client.env_remove(name);
+    }
+    let output = client.output().unwrap_or_else(|error| panic!("{client:?}: {error}"));
+    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{client:?} failed:\n{said}");
+    assert!(said.contains("passed, 0 failed"), "{client:?} did not come to its end:\n{said}");
+    eprintln!("{said}");
+}
+
+/// Runs one file of a folder of `tests/clients`, with the harness of the log-ins at hand.
+fn unittest(folder: &str, module: &str) {
+    let Some(mut command) = python().map(Command::new) else { return };
+    command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients").join(folder));
+    starts_its_servers(command.env("PYTHONPATH", suite::data("clients/logins")));
+}
+
+fn starts_its_servers(tests: &mut Command) {
+    let output = tests.env("KEYWARD_BIN", binary()).output().unwrap();
+    eprintln!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{tests:?} failed");
+    // These lines come from `skip` in clients/logins/harness.py.
+    for line in String::from_utf8_lossy(&output.stdout).lines().filter_map(|line| line.strip_prefix("SKIP ")) {
+        let (name, detail) = line.split_once(' ').unwrap();
+        prerequisite::skip(name, detail);
+    }
+}
+
+/// Returns a Python interpreter that has the clients installed, or records a skip.
+fn python() -> Option<PathBuf> {
+    prerequisite::require("python", python_environment())
+}
+
+/// Creates the virtual environment, unless the cached one has the current requirements.
+fn python_environment() -> Result<PathBuf, String> {
+    let cache = suite::cache_dir("python");
+    // Tests in other processes need the same environment.
+    let lock = File::create(cache.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let (environment, requirements) = (cache.join("venv"), suite::data("clients/requirements.txt"));
+    let (python, installed) = (environment.join("bin/python"), environment.join("requirements.txt"));
+    if !python.exists() || std::fs::read_to_string(&installed).ok() != Some(suite::read(&requirements)) {
+        succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&environment))?;
+        let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"];
+        succeed(Command::new(&python).args(install).arg(&requirements))?;
+        std::fs::copy(requirements, installed).unwrap();
+    }
+    Ok(python)
+}
+
+fn succeed(command: &mut Command) -> Result<(), String> {
+    let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(format!("{command:?}: {}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr)))
+}

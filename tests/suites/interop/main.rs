@@ -1,0 +1,18 @@
+//! Keyward with other programs: client libraries, agents, external stores and migration from Vault.
+
+#![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+#![expect(clippy::print_stderr, reason = "tests print their measurements")]
+
+mod agent;
+mod clients;
+mod migrate;
+mod migrate_open;
+mod providers;
+mod run;
+mod stores;
+mod vault_name;
+mod vault_operator;
+mod vault_provider;
+mod vault_snapshot;
+mod vault_snapshot_forms;
+mod vaultrs;

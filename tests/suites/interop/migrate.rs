@@ -1,0 +1,150 @@
+//! Secrets that stand in another store come to stand here, while they are used: killed in the middle, gone on with, switched, taken
+//! back. Another Keyward plays OpenBao, and HashiCorp Vault plays itself where there is one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use keyward_tests::client::Client;
+use keyward_tests::hashicorp::Vault;
+use keyward_tests::server::{ROOT, Server};
+use keyward_tests::suite;
+use serde_json::{Value, json};
+
+/// Secrets in the store. Enough that a copy of them is cut off in the middle.
+const SECRETS: u64 = 900;
+/// How long a step may take. It takes seconds; the rest is for a busy machine.
+const STEP_MAX: Duration = Duration::from_secs(120);
+const MIGRATION: &str = "sys/mounts/legacy/migration";
+
+#[test]
+fn out_of_openbao_and_back() {
+    let store = Server::dev();
+    moves_in("openbao", &mut store.client(), &json!({ "address": store.address, "mount": "secret", "token": ROOT }));
+}
+
+#[test]
+fn out_of_hashicorp_vault_and_back() {
+    let Some(store) = Vault::start() else { return };
+    let mut client = store.client();
+    client.post("sys/mounts/secret", &json!({ "type": "kv-v2" })).expect(204);
+    let upgraded = || (client.get("secret/config").status == 200).then_some(());
+    suite::wait_for("the engine of Vault is ready", STEP_MAX, upgraded);
+    let place = json!({ "address": store.address, "mount": "secret", "token": store.root });
+    moves_in("hashicorp", &mut client, &place);
+}
+
+fn moves_in(kind: &str, store: &mut Client, place: &Value) {
+    for number in 0..SECRETS {
+        for version in 1..=2 {
+            write(store, &format!("secret/data/app/{number}"), &format!("{number} {version}")).expect(200);
+        }
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let mut keyward = Server::durable(&data);
+    let root = keyward.initialise();
+    let mut client = keyward.client().with_token(&root);
+    client.post("sys/mounts/legacy", &json!({ "type": kind, "store": place })).expect(204);
+
+    begin(&mut client, "copy");
+    let cut = || Some(state(&mut client)).filter(|state| state["secrets"].as_u64() > Some(0));
+    let (cut, _) = suite::wait_for("some secrets are copied", STEP_MAX, cut);
+    assert_eq!(cut["state"], "copying", "there were too few of them");
+    keyward.kill();
+    let keyward = Server::durable(&data);
+    let mut client = keyward.client().with_token(&root);
+    let copied = done(&mut client);
+    assert_eq!((&copied["state"], &copied["secrets"]), (&json!("copied"), &json!(SECRETS)), "{copied}");
+    begin(&mut client, "verify");
+    assert_eq!(done(&mut client)["notes"], json!([]));
+
+    let writer = Writer::start(client.with_token(&root));
+    begin(&mut client, "switch");
+    let switched = done(&mut client);
+    assert_eq!((&switched["state"], &switched["here"]), (&json!("switched"), &json!(true)), "{switched}");
+    let written = writer.stop();
+    assert!(written.values().sum::<u64>() > 0);
+    for (path, version) in &written {
+        let found = client.get(path).expect(200).json()["data"].clone();
+        assert_eq!(
+            (&found["data"]["k"], &found["metadata"]["version"]),
+            (&json!(version.to_string()), &json!(version))
+        );
+    }
+    let read = json!({ "uri": format!("{kind}+kv2://legacy/app/7?version=1") });
+    assert_eq!(client.post("secrets/read", &read).expect(200).json()["data"]["k"], "7 1");
+
+    write(&mut client, "legacy/data/app/7", "7 3").expect(200);
+    begin(&mut client, "back");
+    let back = done(&mut client);
+    assert_eq!(
+        (&back["state"], &back["here"], &back["notes"]),
+        (&json!("copied"), &json!(false), &json!([])),
+        "{back}"
+    );
+    let there = store.get("secret/data/app/7").expect(200).json()["data"].clone();
+    assert_eq!((&there["data"]["k"], &there["metadata"]["version"]), (&json!("7 3"), &json!(3)));
+    for (path, version) in written {
+        let there = store.get(&path.replace("legacy/", "secret/")).expect(200).json();
+        assert_eq!(there["data"]["metadata"]["version"], version, "{path}");
+    }
+    begin(&mut client, "cancel");
+    assert_eq!(done(&mut client)["state"], "none");
+}
+
+fn write(client: &mut Client, path: &str, value: &str) -> keyward_tests::client::Response {
+    client.post(path, &json!({ "data": { "k": value } }))
+}
+
+fn begin(client: &mut Client, step: &str) {
+    client.post(MIGRATION, &json!({ "step": step })).expect(200);
+}
+
+fn state(client: &mut Client) -> Value {
+    client.get(MIGRATION).expect(200).json()["data"].clone()
+}
+
+/// What came of the step that was begun.
+fn done(client: &mut Client) -> Value {
+    let is_work = |state: &Value| state["state"].as_str().is_some_and(|state| state.ends_with("ing"));
+    let look = || Some(state(client)).filter(|state| !is_work(state));
+    suite::wait_for("the step is done", STEP_MAX, look).0
+}
+
+/// Writes secrets of the mount, one after the other, for as long as it lives.
+struct Writer {
+    stop: Arc<AtomicBool>,
+    thread: JoinHandle<BTreeMap<String, u64>>,
+}
+
+impl Writer {
+    fn start(mut client: Client) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
+        let thread = std::thread::spawn(move || {
+            let mut written = BTreeMap::new();
+            for number in (0..40).cycle() {
+                if stopped.load(Ordering::Relaxed) {
+                    break;
+                }
+                let path = format!("legacy/data/hot/{number}");
+                let version = written.entry(path.clone()).or_insert(0);
+                let value = (*version + 1).to_string();
+                let answer = write(&mut client, &path, &value).expect(200).json();
+                *version += 1;
+                assert_eq!(answer["data"]["version"], *version, "{path}");
+            }
+            written
+        });
+        Self { stop, thread }
+    }
+
+    /// How many versions of which secrets it wrote.
+    fn stop(self) -> BTreeMap<String, u64> {
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.join().expect("every write is answered")
+    }
+}

@@ -1,0 +1,475 @@
+//! `keyward migrate open` with snapshots of a real HashiCorp Vault, which is also the judge of what must be there afterwards.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use keyward_tests::client::Client;
+use keyward_tests::cluster::Cluster;
+use keyward_tests::hashicorp::Vault;
+use keyward_tests::hashicorp::filled::{self, PASSWORD};
+use keyward_tests::server::{self, Server};
+use keyward_tests::suite;
+use serde_json::{Value, json};
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+#[test]
+fn a_new_server_takes_the_place_of_a_vault_and_its_clients_go_on() {
+    let Some(mut vault) = Vault::raft() else { return };
+    let held = filled::fill(&vault);
+    let (snapshot, keys, folder) = (vault.snapshot(), vault.keys[1..].join("\n"), tempfile::tempdir().unwrap());
+    let mut keyward = Server::durable(folder.path());
+    let at = keyward.client();
+
+    open(&keyward.address, &at, &snapshot, &keys, &[]).fails("second factor (second)");
+    let plan = open(&keyward.address, &at, &snapshot, &keys, &["-without-mfa", "-dry-run"]).succeeds();
+    for said in [
+        "HashiCorp Vault 2.",
+        "no pki engine",
+        "deploy: leases of ssh/creds/once",
+        "-root-tokens brings it",
+        "batch tokens",
+    ] {
+        assert!(plan.out.contains(said), "{said}: {}", plan.out);
+    }
+    assert_eq!(keyward.seal_status()["initialized"], false);
+    let opened = open(&keyward.address, &at, &snapshot, &keys, &["-without-mfa", "-format=json"]).succeeds();
+    let report = opened.json();
+    assert_eq!(remarks(&report, "refused"), [""; 0], "{report}");
+    let mut root = at.with_token(report["init"]["root_token"].as_str().unwrap());
+
+    let mut theirs = vault.client();
+    for path in [
+        "secret/metadata/app/db",
+        "secret/metadata/app/few",
+        "secret/metadata/app/planned",
+        "secret/data/app/db",
+        "secret/data/app/db?version=1",
+        "secret/data/app/db?version=2",
+        "secret/data/app/few?version=3",
+        "secret/data/app/Gr%C3%BC%C3%9Fe%20an%20alle",
+        "secret/metadata/app?list=true",
+        "team/kv/config",
+        "team/kv/data/note",
+        "old/deep/_er/name",
+        "sys/mounts/old/tune",
+        "sys/auth/people/tune",
+        "sys/policies/acl/app",
+        "sys/policies/password/digits",
+        "auth/token/roles/nightly",
+        "auth/token/roles/once",
+        "auth/approle/role/web",
+        "auth/approle/role/open/role-id",
+        "auth/approle/role/web/secret-id?list=true",
+        "auth/people/users/ann",
+        "auth/jwt/config",
+        "auth/jwt/role/ci",
+        "auth/kubernetes/config",
+        "auth/kubernetes/role/web",
+        "auth/cert/certs/web",
+        "auth/cert/crls/revoked",
+        "identity/entity/name/ann",
+        "identity/entity/name/left",
+        "identity/group/name/team",
+        "identity/group/name/company",
+        "identity/group/name/builders",
+    ] {
+        let (there, here) = (theirs.get(path), root.get(path));
+        assert_eq!(there.status, here.status, "{path}: {}", here.text());
+        agree(path, &there.json()["data"], &here.json()["data"]);
+    }
+    let tokens = [
+        &held.token,
+        &held.child,
+        &held.counted,
+        &held.periodic,
+        &held.approle_token,
+        &held.user_token,
+        &held.jwt_token,
+    ];
+    for token in tokens {
+        let look =
+            |client: &mut Client| client.post("auth/token/lookup", &json!({ "token": token })).expect(200).json();
+        let (mut there, here) = (look(&mut theirs), look(&mut root));
+        // The root token stayed behind, and with it the tie to its children.
+        there["data"]["orphan"] = (token != &held.child).into();
+        agree("a token", &there["data"], &here["data"]);
+    }
+
+    // Keyward at Vault's address.
+    vault.stop();
+    let log = String::from_utf8(keyward.output()).unwrap() + &opened.out + &opened.err + &plan.out;
+    assert!(vault.keys.iter().chain(tokens).all(|secret| !log.contains(secret)));
+    keyward.stop();
+    let listen = vault.address.trim_start_matches("http://");
+    let _keyward = Server::start(&["--data", &folder.path().to_string_lossy(), "--listen", listen, "--plain"]);
+    let (mut root, nobody) = (vault.client().with_token(root.token()), vault.client().without_token());
+    let reads = |token: &str| nobody.with_token(token).get("secret/data/app/db").status;
+    let log_in = |path: &str, body: Value| {
+        nobody.without_token().post(path, &body).expect(200).json()["auth"]["client_token"].as_str().unwrap().to_owned()
+    };
+    for token in [&held.token, &held.periodic, &held.approle_token, &held.user_token, &held.jwt_token] {
+        assert_eq!(reads(token), 200);
+        nobody.with_token(token).post("auth/token/renew-self", &json!({})).expect(200);
+    }
+    assert_eq!([(); 3].map(|()| reads(&held.counted)), [200, 200, 403]);
+    assert_eq!([&held.revoked, &held.batch, &held.wrapping, &vault.root].map(|token| reads(token)), [403; 4]);
+    let approle = json!({ "role_id": held.role_id, "secret_id": held.secret_id });
+    assert_eq!([(); 4].map(|()| reads(&log_in("auth/approle/login", approle.clone()))), [200; 4]);
+    nobody.without_token().post("auth/approle/login", &approle).expect(400);
+    let fresh = root.post("auth/approle/role/web/secret-id", &json!({})).expect(200).json()["data"]["secret_id"].take();
+    log_in("auth/approle/login", json!({ "role_id": held.role_id, "secret_id": fresh }));
+    assert_eq!([(); 2].map(|()| reads(&log_in("auth/people/login/ann", json!({ "password": PASSWORD })))), [200; 2]);
+    assert_eq!(reads(&log_in("auth/jwt/login", json!({ "jwt": held.jwt }))), 200);
+    assert_eq!(reads(&held.child), 200);
+    root.post("auth/token/revoke", &json!({ "token": held.token })).expect(204);
+    assert_eq!(reads(&held.child), 403);
+    root.post("secret/undelete/app/db", &json!({ "versions": [2] })).expect(204);
+    assert_eq!(root.get("secret/data/app/db?version=2").json()["data"]["data"]["password"], "db-2");
+    assert_eq!(root.post("secret/data/app/db", &json!({ "data": {} })).json()["data"]["version"], 4);
+
+    // Nothing that was used up or revoked here comes back.
+    let again = open(&vault.address, &root, &snapshot, &keys, &["-without-mfa", "-format=json"]).succeeds().json();
+    assert!(again["counts"].as_object().unwrap().values().all(|row| row["new"] == 0 && row["updated"] == 0), "{again}");
+    assert_eq!(again["counts"]["userpass_users"]["same"], 2);
+    assert_eq!([&held.token, &held.counted].map(|token| reads(token)), [403; 2]);
+}
+
+#[test]
+fn templated_policies_decide_as_they_did_in_vault() {
+    let Some(vault) = Vault::raft() else { return };
+    let mut theirs = vault.client();
+    kv2(&mut theirs, "secret");
+    theirs.post("sys/auth/approle", &json!({ "type": "approle" })).expect(204);
+    let accessor = theirs.get("sys/auth").json()["data"]["approle/"]["accessor"].take();
+    let project = format!("{{{{identity.entity.aliases.{}.metadata.project}}}}", accessor.as_str().unwrap());
+    let text = format!(
+        "path \"secret/data/{project}/*\" {{ capabilities = [\"read\"] }}\n\
+         path \"secret/data/{project}/prod\" {{ capabilities = [\"deny\"] }}"
+    );
+    theirs.put("sys/policies/acl/app", &json!({ "policy": text })).expect(204);
+    let tokens = [("slash", "group/app"), ("wildcard", "+")].map(|(role, project)| {
+        theirs.post(&format!("auth/approle/role/{role}"), &json!({ "token_policies": "app", "role_id": role }));
+        // Vault checks the size of alias metadata only at the first login.
+        let [_, token] = [1, 600].map(|length| {
+            let metadata = json!({ "metadata": json!({ "project": project, "long": "x".repeat(length) }).to_string() });
+            let made = theirs.post(&format!("auth/approle/role/{role}/secret-id"), &metadata).expect(200).json();
+            let login = json!({ "role_id": role, "secret_id": made["data"]["secret_id"] });
+            theirs.without_token().post("auth/approle/login", &login).expect(200).json()["auth"]["client_token"].take()
+        });
+        token
+    });
+
+    let (keyward, snapshot, keys) = (Server::dev(), vault.snapshot(), vault.keys[..2].join("\n"));
+    let ours = keyward.client();
+    let report = open(&keyward.address, &ours, &snapshot, &keys, &["-format=json"]).succeeds().json();
+    let statuses = |at: &Client| {
+        tokens.each_ref().map(|token| {
+            let mut client = at.with_token(token.as_str().unwrap());
+            ["group/app/db", "group/app/prod", "other/db"].map(|path| client.get(&format!("secret/data/{path}")).status)
+        })
+    };
+    assert_eq!(statuses(&theirs), [[404, 403, 403], [403; 3]]);
+    assert_eq!(statuses(&ours), statuses(&theirs), "{report}");
+    assert_eq!(remarks(&report, "refused"), [""; 0], "{report}");
+    assert!(report.to_string().contains("deny_slash_in_templated_paths"), "{report}");
+
+    let again = open(&keyward.address, &ours, &snapshot, &keys, &["-format=json"]).succeeds().json();
+    assert!(again["counts"].as_object().unwrap().values().all(|row| row["new"] == 0 && row["updated"] == 0), "{again}");
+}
+
+#[test]
+fn a_later_snapshot_brings_what_changed_there_and_leaves_what_changed_here() {
+    let Some(vault) = Vault::raft() else { return };
+    let (mut theirs, keys) = (vault.client(), vault.keys[..2].join("\r\n"));
+    kv2(&mut theirs, "secret");
+    kv2(&mut theirs, "short-lived");
+    for name in ["same", "there", "here", "both", "removed", "removed-and-changed"] {
+        write(&mut theirs, &format!("secret/data/{name}"), "first");
+    }
+    write(&mut theirs, "short-lived/data/a", "first");
+    let rules = "path \"secret/data/*\" { capabilities = [\"read\"] }\n\
+                 path \"secret/metadata/+\" { capabilities = [\"list\"] }\npath \"secret/metadata/*\" { capabilities = [\"read\"] }";
+    theirs.put("sys/policies/acl/app", &json!({ "policy": rules })).expect(204);
+    theirs.post("sys/auth/approle", &json!({ "type": "approle" })).expect(204);
+    theirs.post("auth/approle/role/web", &json!({ "token_policies": "app,admin" }));
+    let mut token = |more: Value| {
+        theirs.post("auth/token/create", &more).json()["auth"]["client_token"].as_str().unwrap().to_owned()
+    };
+    let [stays, revoked] = [(); 2].map(|()| token(json!({ "policies": ["app"] })));
+    let first = vault.snapshot();
+
+    // A cluster that is in use, by way of a node that does not lead.
+    let cluster = Cluster::start(3);
+    let follower = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
+    let (address, mut ours) = (&cluster.server(follower).address, cluster.client(follower));
+    write(&mut ours, "secret/data/same", "ours");
+    for name in ["app", "admin"] {
+        ours.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": "path \"*\" { capabilities = [\"read\"] }" }))
+            .expect(204);
+    }
+    let weak = ours.post("auth/token/create", &json!({ "policies": ["admin"] })).json()["auth"]["client_token"].take();
+    open(address, &ours.with_token(weak.as_str().unwrap()), &first, &keys, &[]).fails("sys/import/*");
+    open(address, &ours, &first, &keys, &[]).fails("-mount=secret=vault-secret").fails("-policy=app=vault-app");
+    let renamed = ["-mount=secret=vault-secret", "-policy=app=vault-app", "-policy=admin=vault-admin"];
+    open(address, &ours, &first, &keys, &renamed[..2]).fails("that exist here: admin");
+    ours.get("sys/mounts/vault-secret").expect(400);
+    let opened = open(address, &ours, &first, &keys, &renamed).succeeds();
+    assert_eq!(ours.get("auth/approle/role/web").json()["data"]["token_policies"], json!(["vault-admin", "vault-app"]));
+    assert_eq!(read(&mut ours.with_token(&stays), "vault-secret/data/same"), "first");
+    ours.with_token(&stays).get("secret/data/same").expect(403);
+    assert!(opened.out.contains("Vault lets it list vault-secret/metadata/+/ and Keyward does not"), "{}", opened.out);
+    theirs.with_token(&stays).list("secret/metadata/folder").expect(404);
+    ours.with_token(&stays).list("vault-secret/metadata/folder").expect(403);
+
+    for name in ["there", "both", "new"] {
+        write(&mut theirs, &format!("secret/data/{name}"), "there");
+    }
+    for name in ["here", "both", "removed-and-changed"] {
+        write(&mut ours, &format!("vault-secret/data/{name}"), "here");
+    }
+    for path in [
+        "secret/metadata/removed",
+        "secret/metadata/removed-and-changed",
+        "sys/mounts/short-lived",
+        "auth/approle/role/web",
+    ] {
+        theirs.delete(path).expect(204);
+    }
+    theirs.post("auth/token/revoke", &json!({ "token": revoked })).expect(204);
+    let second = vault.snapshot();
+    let planned = open(address, &ours, &second, &keys, &["-dry-run", "-format=json"]).succeeds().json();
+    ours.get("vault-secret/data/new").expect(404);
+    let opened = open(address, &ours, &second, &keys, &["-format=json"]);
+    assert_eq!((opened.code, &opened.json()["counts"]), (Some(1), &planned["counts"]));
+    assert_eq!(remarks(&opened.json(), "conflict"), ["vault-secret/both", "vault-secret/removed-and-changed"]);
+    let now = ["same", "there", "new", "here", "both", "removed-and-changed"]
+        .map(|name| read(&mut ours, &format!("vault-secret/data/{name}")));
+    assert_eq!(now, ["first", "there", "there", "here", "here", "here"]);
+    ours.get("vault-secret/metadata/removed").expect(404);
+    ours.get("auth/approle/role/web").expect(404);
+    ours.get("sys/mounts/short-lived").expect(400);
+    ours.with_token(&revoked).get("vault-secret/data/same").expect(403);
+
+    open(address, &ours, &first, &keys, &[]).fails("a later snapshot of this Vault was opened here");
+    let overwrite = ["-replace=vault-secret/both", "-replace=vault-secret/removed-and-changed", "-root-tokens"];
+    open(address, &ours, &second, &keys, &overwrite).succeeds();
+    let mut old_root = cluster.client(cluster.others(&[follower])[0]).with_token(&vault.root);
+    let now =
+        ["vault-secret/data/both", "vault-secret/data/here", "secret/data/same"].map(|path| read(&mut old_root, path));
+    assert_eq!(now, ["there", "here", "ours"]);
+}
+
+#[test]
+fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
+    let Some(mut vault) = Vault::start() else { return };
+    let (keyward, key) = (Server::dev(), vault.keys[0].clone());
+    let (address, mut ours, mut theirs) = (&keyward.address, keyward.client(), vault.client());
+    let policy = |path: &str| json!({ "policy": format!("path \"{path}\" {{ capabilities = [\"read\"] }}") });
+    theirs.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
+    theirs.post("old/a", &json!({ "a": 1 })).expect(204);
+    theirs.put("sys/policies/acl/app", &policy("old/a")).expect(204);
+    theirs.post("sys/auth/userpass", &json!({ "type": "userpass" })).expect(204);
+    theirs.post("auth/userpass/users/ann", &json!({ "password": PASSWORD, "token_policies": "app,admin" })).expect(204);
+    theirs.post("identity/entity", &json!({ "name": "ann", "disabled": true })).expect(200);
+    vault.stop();
+    for name in ["app", "admin"] {
+        ours.put(&format!("sys/policies/acl/{name}"), &policy("*")).expect(204);
+    }
+    ours.post("identity/entity", &json!({ "name": "ann" })).expect(200);
+
+    open(address, &ours, &vault.data(), &key, &["-replace=sys/"]).fails("that exist here: admin");
+    let names = ["-policy=app=app", "-policy=admin=old-admin"];
+    open(address, &ours, &vault.data(), &key, &names).fails("entity name is already in use").fails("-partial");
+    ours.get("auth/userpass/users/ann").expect(404);
+    ours.delete("identity/entity/name/ann").expect(204);
+    open(address, &ours, &vault.data(), &key, &[]).succeeds();
+    assert_eq!(ours.get("auth/userpass/users/ann").json()["data"]["token_policies"], json!(["app", "old-admin"]));
+
+    vault.restart();
+    vault.unseal();
+    let mut theirs = vault.client();
+    // Who logs in for the first time on both sides is one person, and is disabled as one.
+    let log_in =
+        |client: &Client| client.without_token().post("auth/userpass/login/ann", &json!({ "password": PASSWORD }));
+    let [there, here] = [&theirs, &ours].map(|client| log_in(client).expect(200).json()["auth"].take());
+    theirs.post(&format!("identity/entity/id/{}", there["entity_id"].as_str().unwrap()), &json!({ "disabled": true }));
+    // A mount that was made anew at its path takes the place of the one before.
+    theirs.delete("sys/mounts/old").expect(204);
+    theirs.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
+    theirs.post("old/b", &json!({ "b": 1 })).expect(204);
+    vault.stop();
+    open(address, &ours, &vault.data(), &key, &[]).succeeds();
+    assert_eq!(ours.list("old").json()["data"]["keys"], json!(["b"]));
+    log_in(&ours).expect(403);
+    ours.with_token(here["client_token"].as_str().unwrap()).get("old/b").expect(403);
+    open(address, &ours, &vault.data(), &key, &["-replace=old/data/b"]).fails("nothing is called `old/data/b`");
+}
+
+#[test]
+fn a_folder_is_opened_and_a_run_that_was_killed_goes_on() {
+    const SECRETS: usize = 400;
+    let Some(mut vault) = Vault::start() else { return };
+    let mut theirs = vault.client();
+    kv2(&mut theirs, "secret");
+    for number in 0..SECRETS {
+        write(&mut theirs, &format!("secret/data/many/{number}"), &number.to_string());
+    }
+    let large = ["a", "b", "c"].map(|letter| letter.repeat(200_000));
+    large.iter().for_each(|value| write(&mut theirs, "secret/data/large", value));
+    vault.stop();
+
+    let folder = tempfile::tempdir().unwrap();
+    let keyward = Server::durable(folder.path());
+    let nobody = keyward.client();
+    open(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-field=complete"]).fails("operator init");
+    // The root token is out before the secrets go in: a kill does not lose it.
+    let mut cut = begin(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-format=json"]);
+    let mut lines = BufReader::new(cut.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let root = lines.find(|line| line.contains("root_token") || line.contains("complete")).unwrap();
+    assert!(root.contains("root_token"), "the keys come after the result");
+    let mut ours = nobody.with_token(root.split('"').nth(3).unwrap());
+    suite::wait_for("some secrets are here", WAIT_MAX, || {
+        (ours.list("secret/metadata/many").status == 200).then_some(())
+    });
+    cut.kill().unwrap();
+    cut.wait().unwrap();
+    open(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &[]).fails("its output has the root token");
+    open(&keyward.address, &ours, &vault.data(), &vault.keys[0], &["-field=count"]).fails("nothing was changed");
+    let report = open(&keyward.address, &ours, &vault.data(), &vault.keys[0], &["-format=json"]).succeeds().json();
+    assert_eq!(report["counts"]["kv2_secrets"]["there"], SECRETS + 1);
+    assert!(report["counts"]["kv2_secrets"]["same"].as_u64() > Some(0), "{report}");
+    for number in 0..SECRETS {
+        assert_eq!(read(&mut ours, &format!("secret/data/many/{number}")), number.to_string());
+    }
+    assert!([1, 2, 3].map(|version| read(&mut ours, &format!("secret/data/large?version={version}"))) == large);
+}
+
+#[test]
+fn a_transit_seal_is_opened_with_its_server_and_bad_input_changes_nothing() {
+    let Some(transit) = Vault::raft() else { return };
+    let vault = Vault::sealed_by(&transit);
+    kv2(&mut vault.client(), "old");
+    write(&mut vault.client(), "old/data/a", "sealed");
+    let (keyward, folder) = (Server::dev(), tempfile::tempdir().unwrap());
+    let (address, mut ours) = (&keyward.address, keyward.client());
+    let before = ours.get("sys/mounts").json()["data"].take();
+
+    let (whole, keys) = (transit.snapshot(), &transit.keys);
+    let bytes = std::fs::read(&whole).unwrap();
+    let mut changed = bytes.clone();
+    changed[bytes.len() / 2] ^= 1;
+    for (content, cause) in
+        [(&bytes[..bytes.len() / 2], "cut off"), (&changed, "changed or damaged"), (b"hello", "no snapshot")]
+    {
+        std::fs::write(folder.path().join("bad"), content).unwrap();
+        open(address, &ours, &folder.path().join("bad"), &keys.join("\n"), &[]).fails(cause);
+    }
+    for (given, cause) in [
+        ([&*keys[0], ""], "too few unseal keys"),
+        ([&keys[0], &keys[0]], "the same share"),
+        ([&keys[0], &vault.keys[1]], "do not open"),
+        ([&keys[0], &keys[1][..30]], "unseal key 2 is neither"),
+    ] {
+        assert!(!open(address, &ours, &whole, &given.join("\n"), &[]).fails(cause).err.contains(&keys[0]));
+    }
+    let (sealed, flags) = (vault.snapshot(), [&format!("-transit-address={}", transit.address), "-transit-key=unseal"]);
+    open(address, &ours, &sealed, &vault.keys.join("\n"), &[]).fails("-transit-address=URL");
+    open(address, &ours, &sealed, "wrong", &flags).fails("the transit server refused");
+    assert_eq!(ours.get("sys/mounts").json()["data"], before);
+    open(address, &ours, &sealed, &transit.root, &flags).succeeds();
+    assert_eq!(read(&mut ours, "old/data/a"), "sealed");
+}
+
+struct Ran {
+    code: Option<i32>,
+    out: String,
+    err: String,
+}
+
+impl Ran {
+    fn succeeds(self) -> Self {
+        assert_eq!(self.code, Some(0), "{}{}", self.out, self.err);
+        self
+    }
+
+    fn fails(self, cause: &str) -> Self {
+        assert!(self.code != Some(0) && self.err.contains(cause), "{cause}: {}{}", self.out, self.err);
+        self
+    }
+
+    fn json(&self) -> Value {
+        serde_json::from_str(&self.out).unwrap()
+    }
+}
+
+/// Starts the command with the token of `client`, and `input` on its standard input.
+fn begin(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> Child {
+    let mut command = Command::new(server::binary());
+    command
+        .env_clear()
+        .envs([("KEYWARD_ADDR", address), ("KEYWARD_TOKEN", client.token())])
+        .env("HOME", suite::scratch_dir("home"));
+    command.args(["migrate", "open", "-unseal-keys=-"]).args(flags).arg(file);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    // It may have ended before it reads.
+    child.stdin.take().unwrap().write_all(input.as_bytes()).ok();
+    child
+}
+
+fn open(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str]) -> Ran {
+    let output = begin(address, client, file, input, flags).wait_with_output().unwrap();
+    let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    Ran { code: output.status.code(), out, err }
+}
+
+/// The names in the remarks of one kind, sorted.
+fn remarks(report: &Value, kind: &str) -> Vec<String> {
+    let of_kind = report["remarks"].as_array().unwrap().iter().filter(|remark| remark["kind"] == kind);
+    let mut names: Vec<_> =
+        of_kind.flat_map(|remark| serde_json::from_value::<Vec<String>>(remark["names"].clone()).unwrap()).collect();
+    names.sort();
+    names
+}
+
+/// Every member that both answers have is the same. Nothing, an empty list and an empty object count as the same.
+fn agree(path: &str, there: &Value, here: &Value) {
+    const OTHER: [&str; 5] = ["ttl", "client_id", "last_update_time", "modify_index", "mount_type"];
+    let is_nothing = |value: &Value| [Value::Null, json!([]), json!({})].contains(value);
+    match (there, here) {
+        _ if is_nothing(there) && is_nothing(here) => {}
+        (Value::Object(there), Value::Object(here)) => {
+            let shared: Vec<_> =
+                there.iter().filter_map(|(name, there)| Some((name, there, here.get(name)?))).collect();
+            assert!(!shared.is_empty(), "{path}: {there:?} {here:?}");
+            // A role shows a deprecated setting here only under the name of its successor.
+            let counts = |name: &str| !OTHER.contains(&name) && !here.contains_key(&format!("token_{name}"));
+            for (name, there, here) in shared.into_iter().filter(|(name, ..)| counts(name)) {
+                agree(&format!("{path} {name}"), there, here);
+            }
+        }
+        (Value::Array(there), Value::Array(here)) if there.len() == here.len() => {
+            let [mut there, mut here] = [there.clone(), here.clone()];
+            for list in [&mut there, &mut here] {
+                list.sort_by_key(|item| item.as_str().map(str::to_owned));
+            }
+            there.iter().zip(&here).for_each(|(there, here)| agree(path, there, here));
+        }
+        _ => assert_eq!(there, here, "{path}"),
+    }
+}
+
+fn kv2(client: &mut Client, path: &str) {
+    client.post(&format!("sys/mounts/{path}"), &json!({ "type": "kv-v2" })).expect(204);
+    suite::wait_for("KV 2 serves", WAIT_MAX, || (client.get(&format!("{path}/config")).status == 200).then_some(()));
+}
+
+fn write(client: &mut Client, path: &str, value: &str) {
+    client.post(path, &json!({ "data": { "value": value } })).expect(200);
+}
+
+fn read(client: &mut Client, path: &str) -> String {
+    client.get(path).expect(200).json()["data"]["data"]["value"].as_str().unwrap().to_owned()
+}

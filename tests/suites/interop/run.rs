@@ -1,0 +1,137 @@
+//! `keyward run` with real programs against a real server.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use keyward_tests::server::{ROOT, Server, binary};
+use keyward_tests::suite;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Keeps a shell alive, and lets it run its traps.
+const IDLE: &str = "while sleep 0.05; do :; done";
+
+#[test]
+fn a_program_gets_its_secrets_and_not_the_token() {
+    let server = Server::dev();
+    put(&server, "db", &json!({"password": "old"}));
+    put(&server, "db", &json!({"password": "a b\n'c", "read-port": 5432}));
+    server.client().put("sys/mounts/one", &json!({"type": "kv"})).expect(204);
+    server.client().put("one/mail", &json!({"url": "smtp"})).expect(204);
+    let mappings =
+        "\u{feff}# app\r\nDB_*=secret/db\r\nOLD=secret/db#password?version=1\r\nM=no/such#k\r\nM=one/mail#url\r\n";
+    let script = r#"echo "$DB_PASSWORD|$DB_READ_PORT|$OLD|$M|$KEYWARD_TOKEN|$$"; exit 7"#;
+    let mut run = Run::start(&server, ROOT, mappings, &[], script);
+    assert_eq!((run.end(), run.output()), (7, format!("a b\n'c|5432|old|smtp||{}\n", run.process.id())));
+}
+
+#[test]
+fn the_program_does_not_start_without_all_its_secrets() {
+    let server = Server::dev();
+    put(&server, "db", &json!({"password": "hunter2", "ld_preload": "hunter2", "zero": "hunter2\0"}));
+    for (mappings, code, message) in [
+        ("", 1, "no secret is named"),
+        ("\nPASSWORD=hunter2", 1, "`keyward.env`, line 2: expected"),
+        ("A=secret/db#password\nB=secret/none#k", 2, "no value found at `secret/data/none`"),
+        ("A=secret/db#pasword", 2, "has no key `pasword` for A"),
+        ("A=secret/db#zero", 1, "map it with `file:`"),
+        ("*=secret/db", 1, "would set `LD_PRELOAD`"),
+    ] {
+        let mut run = Run::start(&server, ROOT, mappings, &[], "echo started");
+        let (ended, output) = (run.end(), run.output());
+        assert!(ended == code && output.contains(message), "{mappings}: {ended} {output}");
+        assert!(!output.contains("started") && !output.contains("hunter2"), "{output}");
+    }
+}
+
+#[test]
+fn a_new_value_restarts_the_program_and_a_missing_one_does_not() {
+    let server = Server::dev();
+    put(&server, "db", &json!({"password": "one"}));
+    let policy = json!({"policy": r#"path "secret/data/db" { capabilities = ["read"] }"#});
+    server.client().put("sys/policies/acl/app", &policy).expect(204);
+    let auth = server.client().post("auth/token/create", &json!({"policies": ["app"], "period": "1h"})).json();
+    let token = auth["auth"]["client_token"].as_str().unwrap();
+    // The first program ignores TERM.
+    let script = format!(r#"if [ $P = one ]; then trap '' TERM; else trap 'exit 3' TERM; fi; echo "has $P"; {IDLE}"#);
+    let mut run = Run::start(&server, token, "P=secret/db#password", &["-watch", "-kill-after=200ms"], &script);
+    run.wait("has one");
+    put(&server, "db", &json!({"password": "two"}));
+    run.wait("P changed: restarting the program\nkeyward: the program did not stop in time and is killed\nhas two");
+
+    server.client().delete("secret/data/db").expect(204);
+    run.wait("the program keeps its values: no value found");
+    put(&server, "db", &json!({"password": "two", "unmapped": 1}));
+    run.wait("the secrets can be read again");
+    let token = server.client().with_token(token).get("auth/token/lookup-self").json();
+    assert!(token["data"]["last_renewal_time"].is_number(), "{token}");
+    run.terminate();
+    assert_eq!((run.end(), run.output().matches("restarting").count()), (3, 1));
+}
+
+#[test]
+fn a_file_is_replaced_and_the_program_signalled() {
+    let server = Server::dev();
+    put(&server, "tls", &json!({"key": "one"}));
+    let script = format!(r#"trap 'echo "then $(cat $K)"' HUP; echo "$K $(stat -Lc %a $K) $(cat $K)"; {IDLE}"#);
+    let mut run = Run::start(&server, ROOT, "K=file:secret/tls#key", &["-watch", "-signal=HUP"], &script);
+    run.wait(" 400 one");
+    put(&server, "tls", &json!({"key": "two"}));
+    run.wait("then two");
+    let path = run.output().split(' ').next().unwrap().to_owned();
+    assert!(fs::write(&path, "other").is_err(), "the file is read-only");
+    run.terminate();
+    assert_eq!(run.end(), 128 + 15);
+    assert!(!fs::exists(path).unwrap());
+}
+
+fn put(server: &Server, path: &str, data: &Value) {
+    server.client().put(&format!("secret/data/{path}"), &json!({"data": data})).expect(200);
+}
+
+/// `keyward run` with a shell script, in a folder that has the mappings as `keyward.env`.
+struct Run {
+    process: Child,
+    folder: TempDir,
+}
+
+impl Run {
+    fn start(server: &Server, token: &str, mappings: &str, flags: &[&str], script: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("keyward.env"), mappings).unwrap();
+        let output = File::create(folder.path().join("output")).unwrap();
+        let mut command = Command::new(binary());
+        command.arg("run").args(flags).args(["--", "sh", "-c", script]).current_dir(&folder).process_group(0);
+        command.env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", token).env("HOME", folder.path());
+        command.stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
+        Self { process: command.spawn().unwrap(), folder }
+    }
+
+    fn output(&self) -> String {
+        suite::read(self.folder.path().join("output"))
+    }
+
+    fn wait(&self, text: &str) {
+        let seen = suite::try_wait(WAIT_MAX, || self.output().contains(text).then_some(()));
+        assert!(seen.is_some(), "no {text:?} in {}", self.output());
+    }
+
+    fn terminate(&mut self) {
+        if self.process.try_wait().unwrap().is_none() {
+            Command::new("kill").arg(self.process.id().to_string()).status().unwrap();
+        }
+    }
+
+    fn end(&mut self) -> i32 {
+        suite::wait_for("the command ends", WAIT_MAX, || self.process.try_wait().unwrap()).0.code().unwrap()
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.terminate();
+    }
+}

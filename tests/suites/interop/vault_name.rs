@@ -1,0 +1,150 @@
+//! The binary under the names `vault` and `bao`, used as scripts for those programs use them.
+
+use std::fs::{self, File};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use keyward_server::build::API_VERSION;
+use keyward_tests::server::binary;
+use keyward_tests::suite::wait_for;
+use serde_json::Value;
+
+const LISTENER: &str = "listener \"tcp\" {\n address = \"127.0.0.1:0\"\n tls_disable = 1\n}\n";
+
+#[test]
+fn a_development_server_logs_its_user_in() {
+    for (name, product, flags, read) in [
+        ("vault", "Vault", "-dev-kv-v1 -dev-root-token-id= -config=.", "read"),
+        ("bao", "OpenBao", "-dev-tls -dev-tls-cert-dir=. -log-level=warn", "kv get"),
+    ] {
+        let mut shell = Shell::new(name);
+        assert!(shell.run("-version").starts_with(&format!("{product} v{API_VERSION} (Keyward ")));
+        let log = shell.serve(&format!("{flags} -dev-listen-address=127.0.0.1:0")).unwrap();
+        assert!(log.contains(&format!("\nRoot Token: {}\n", shell.read(".vault-token"))), "{log}");
+        let trust = if name == "bao" { "-ca-cert=vault-ca.pem" } else { "" };
+        shell.run(&format!("kv put {trust} secret/app a=b"));
+        assert_eq!(shell.run(&format!("{read} {trust} -field=a secret/app")), "b");
+    }
+}
+
+#[test]
+fn hcl_and_json_describe_the_same_server() {
+    let mut shell = Shell::new("vault");
+    let hcl =
+        format!("\u{feff}{LISTENER}storage \"raft\" {{ path = \"data\" }}\ntelemetry {{ api_token = \"s3cr3t\" }}\n");
+    shell.write("a.hcl", &hcl.replace('\n', "\r\n"));
+    shell.write("b.json", r#"{"cluster_name": "blue", "max_lease_ttl": "768h", "pid_file": "pid"}"#);
+    let log = shell.serve("-config .").unwrap();
+    assert!(
+        log.contains("`telemetry.api_token` is ignored") && !log.contains("s3cr3t") && !log.contains("lease"),
+        "{log}"
+    );
+    assert_eq!(shell.read("pid"), shell.server.as_ref().unwrap().id().to_string());
+    let key = shell.field("operator init -key-shares=1 -key-threshold=1", "/unseal_keys_b64/0");
+    assert_eq!(shell.field(&format!("operator unseal {key}"), "/cluster_name"), "blue");
+
+    shell.write("c", r#"{"backend": {"file": {"path": "data"}}, "listener": [{"tcp": {"address": "127.0.0.1:0", "tls_disable": "true"}}]}"#);
+    shell.serve("-config=c").unwrap();
+    shell.run(&format!("operator unseal {key}"));
+    let otp = shell.field("operator generate-root -init", "/otp");
+    let nonce = shell.field("operator generate-root -status", "/nonce");
+    let encoded = shell.field(&format!("operator generate-root -nonce={nonce} {key}"), "/encoded_token");
+    let token = shell.run(&format!("operator generate-root -decode {encoded} -otp {otp}"));
+    shell.run(&format!("login {token}"));
+    assert_eq!(shell.read(".vault-token"), token);
+}
+
+#[test]
+fn what_cannot_be_honoured_safely_is_refused() {
+    let mut shell = Shell::new("vault");
+    shell.write("vault.db", "");
+    let tls = |setting| format!("storage \"inmem\" {{}}\n{}", LISTENER.replace("tls_disable = 1", setting));
+    for (config, wanted) in [
+        (format!("{LISTENER}storage \"raft\" {{ path = \".\" }}"), "holds data of Vault"),
+        (format!("{LISTENER}storage \"consul\" {{}}"), "`consul` is not supported"),
+        (format!("{LISTENER}storage \"inmem\" {{}}\nseal \"awskms\" {{}}"), "`awskms` is not supported"),
+        (LISTENER.to_owned(), "one `storage` block"),
+        (tls(""), "needs `tls_cert_file`"),
+        (tls("tls_disable = \"no\""), "true or false"),
+        (tls("tls_require_and_verify_client_cert = true"), "is not supported"),
+        ("listener \"tcp\" {".to_owned(), "c.hcl: "),
+    ] {
+        shell.write("c.hcl", &config);
+        let log = shell.serve("-config=c.hcl").unwrap_err();
+        assert!(log.contains(wanted), "{config}: {log}");
+    }
+}
+
+/// A home and working folder with a link to the binary, and the server that was started there.
+struct Shell {
+    name: &'static str,
+    home: tempfile::TempDir,
+    server: Option<Child>,
+    address: String,
+}
+
+impl Shell {
+    fn new(name: &'static str) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(binary(), home.path().join(name)).unwrap();
+        Self { name, home, server: None, address: String::new() }
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.home.path().join(file)).unwrap()
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.home.path().join(file), text).unwrap();
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let home = self.home.path();
+        let mut command = Command::new(home.join(self.name));
+        command.args(line.split_whitespace()).current_dir(home).env_clear().env("HOME", home);
+        command.envs([
+            ("VAULT_ADDR", self.address.as_str()),
+            ("KEYWARD_ADDR", "not used"),
+            ("KEYWARD_TOKEN", "not used"),
+        ]);
+        command
+    }
+
+    fn run(&self, line: &str) -> String {
+        let done = self.command(line).output().unwrap();
+        assert!(done.status.success(), "{line}: {}", String::from_utf8_lossy(&done.stderr));
+        String::from_utf8(done.stdout).unwrap().trim().to_owned()
+    }
+
+    fn field(&self, line: &str, pointer: &str) -> String {
+        let answer: Value = serde_json::from_str(&self.run(&format!("{line} -format=json"))).unwrap();
+        answer.pointer(pointer).and_then(Value::as_str).unwrap_or_else(|| panic!("{answer}")).to_owned()
+    }
+
+    /// Starts a server in place of the last one, and returns its output; as an error if it ends.
+    fn serve(&mut self, flags: &str) -> Result<String, String> {
+        self.kill();
+        let log = File::create(self.home.path().join("log")).unwrap();
+        self.server =
+            self.command(&format!("server {flags}")).stdout(log.try_clone().unwrap()).stderr(log).spawn().ok();
+        let look = || match (self.server.as_mut().unwrap().try_wait().unwrap(), self.read("log")) {
+            (Some(_), log) => Some(Err(log)),
+            (None, log) => log.contains("server started!").then_some(Ok(log)),
+        };
+        let log = wait_for("the server starts or ends", Duration::from_secs(60), look).0?;
+        self.address = log.lines().find_map(|line| line.strip_prefix("Api Address: ")).unwrap().to_owned();
+        Ok(log)
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut server) = self.server.take() {
+            server.kill().and_then(|()| server.wait()).ok();
+        }
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}

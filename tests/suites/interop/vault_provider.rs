@@ -1,0 +1,224 @@
+//! The client of `keyward-providers` against a real HashiCorp Vault.
+
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyward_model::{Clock, ManualClock, Secret, SecretBytes, Timestamp};
+use keyward_providers::Fault;
+use keyward_providers::kv::{Change, Which};
+use keyward_providers::vault::{Engine, Login, Settings, Vault};
+use keyward_tests::prerequisite;
+use keyward_tests::reservation::Port;
+use serde_json::{Value, json};
+
+/// A development server of Vault's, which ends with this.
+struct Server {
+    process: Child,
+    address: String,
+    http: reqwest::Client,
+    _port: Port,
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+    }
+}
+
+impl Server {
+    /// Starts Vault, or records a skip if it is not installed.
+    async fn start() -> Option<Self> {
+        let vault = prerequisite::program("vault")?;
+        let port = Port::reserve();
+        let mut command = Command::new(vault);
+        command.args(["server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root"]);
+        command.arg(format!("-dev-listen-address={}", port.address()));
+        let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let http = reqwest::Client::builder().no_proxy().build().unwrap();
+        let server = Self { process, address: format!("http://{}", port.address()), http, _port: port };
+        for _ in 0..600 {
+            // `secret/` is there last.
+            if server.try_admin("GET", "secret/config", &Value::Null).await.is_ok_and(|(status, _)| status == 200) {
+                return Some(server);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        panic!("Vault does not answer");
+    }
+
+    async fn try_admin(&self, method: &str, path: &str, body: &Value) -> reqwest::Result<(u16, Value)> {
+        let url = format!("{}/v1/{path}", self.address);
+        let request = self.http.request(method.parse().unwrap(), url).header("x-vault-token", "root");
+        let answer = request.json(body).send().await?;
+        Ok((answer.status().as_u16(), answer.json().await.unwrap_or_default()))
+    }
+
+    async fn admin(&self, method: &str, path: &str, body: Value) -> Value {
+        let (status, answer) = self.try_admin(method, path, &body).await.unwrap();
+        assert!(status < 300, "{method} {path}: {status} {answer}");
+        answer
+    }
+
+    fn client(&self, mount: &str, login: Login) -> Vault {
+        let settings = Settings { address: self.address.clone(), mount: mount.into(), ..Settings::default() };
+        Vault::new(&settings, login, clock()).unwrap()
+    }
+
+    /// A log-in for a role that may use everything below `secret/` but `secret/…/closed`.
+    async fn role(&self) -> Login {
+        let policy = r#"path "secret/*" { capabilities = ["create", "read", "update", "patch", "delete", "list"] }
+            path "secret/data/closed" { capabilities = ["deny"] }"#;
+        self.admin("POST", "sys/policies/acl/keyward", json!({ "policy": policy })).await;
+        self.admin("POST", "sys/auth/approle", json!({ "type": "approle" })).await;
+        self.admin("POST", "auth/approle/role/keyward", json!({ "token_policies": "keyward", "token_ttl": "1h" }))
+            .await;
+        let role_id = self.admin("GET", "auth/approle/role/keyward/role-id", Value::Null).await;
+        let secret_id = self.admin("POST", "auth/approle/role/keyward/secret-id", json!({})).await;
+        Login::AppRole {
+            mount: "approle".into(),
+            role_id: role_id["data"]["role_id"].as_str().unwrap().into(),
+            secret_id: Secret::new(secret_id["data"]["secret_id"].as_str().unwrap().to_owned()),
+        }
+    }
+
+    /// The accessors of all tokens that AppRole made.
+    async fn sessions(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        let accessors = self.admin("LIST", "auth/token/accessors", Value::Null).await;
+        for accessor in accessors["data"]["keys"].as_array().unwrap() {
+            let told = self.admin("POST", "auth/token/lookup-accessor", json!({ "accessor": accessor })).await;
+            if told["data"]["path"] == "auth/approle/login" {
+                found.push(accessor.as_str().unwrap().to_owned());
+            }
+        }
+        found
+    }
+}
+
+fn clock() -> Arc<dyn Clock> {
+    Arc::new(ManualClock::new(Timestamp::default()))
+}
+
+fn root() -> Login {
+    Login::Token(Secret::new("root".to_owned()))
+}
+
+fn entries(text: &str) -> SecretBytes {
+    SecretBytes::new(text.as_bytes().to_vec())
+}
+
+#[tokio::test]
+async fn version_2_does_all() {
+    let Some(server) = Server::start().await else { return };
+    let store = server.client("secret", root());
+    assert_eq!(store.ask_engine().await, Ok(Engine::V2));
+    let path = "app/a b/100% ü?#&";
+    assert_eq!(store.read(path, Which::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.metadata(path).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.list("app").await.unwrap_err(), Fault::Absent);
+
+    let write = |text: &'static str, cas| {
+        let store = &store;
+        async move { store.change(path, Change::Write { data: &entries(text), cas }).await }
+    };
+    let one = write(r#"{"user":"ann","n":1}"#, Some(0)).await.unwrap();
+    assert_eq!((one.version, one.warnings), (Some(1), vec![]));
+    assert_eq!(write("{}", Some(0)).await, Err(Fault::CasMismatch));
+    assert_eq!(write(r#"{"user":"bob"}"#, None).await.unwrap().version, Some(2));
+    let patch = Change::Patch { data: &entries(r#"{"password":"<&>"}"#), cas: Some(2) };
+    assert_eq!(store.change(path, patch).await.unwrap().version, Some(3));
+
+    let first = store.read(path, Which::Version(1)).await.unwrap();
+    assert_eq!(first.data.expose(), br#"{"n":1,"user":"ann"}"#);
+    let current = store.read(path, Which::Current).await.unwrap();
+    let said: Value = serde_json::from_slice(current.data.expose()).unwrap();
+    assert_eq!((said, current.version.unwrap().number), (json!({ "user": "bob", "password": "<&>" }), 3));
+    assert_eq!(store.read(path, Which::Version(4)).await.unwrap_err(), Fault::Absent);
+
+    store.change(path, Change::Delete(None)).await.unwrap();
+    assert!(matches!(store.read(path, Which::Current).await, Err(Fault::Deleted(Some(_)))));
+    store.change(path, Change::Undelete(&[3])).await.unwrap();
+    store.change(path, Change::Delete(Some(&[1, 3]))).await.unwrap();
+    store.change(path, Change::Undelete(&[3])).await.unwrap();
+    store.change(path, Change::Destroy(&[2])).await.unwrap();
+    assert!(matches!(store.read(path, Which::Version(1)).await, Err(Fault::Deleted(Some(_)))));
+    assert!(matches!(store.read(path, Which::Version(2)).await, Err(Fault::Destroyed(Some(_)))));
+    store.read(path, Which::Version(3)).await.unwrap();
+
+    let settings = r#"{"custom_metadata":{"owner":"ann"},"max_versions":7,"delete_version_after":"90s"}"#;
+    store.change(path, Change::Describe { settings, patch: false }).await.unwrap();
+    let settings = r#"{"custom_metadata":{"team":"db"}}"#;
+    store.change(path, Change::Describe { settings, patch: true }).await.unwrap();
+    let known = store.metadata(path).await.unwrap();
+    assert_eq!((known.current, known.max_versions, known.delete_version_after), (3, 7, 90));
+    assert_eq!(known.custom, [("owner", "ann"), ("team", "db")].map(|(k, v)| (k.into(), v.into())).into());
+    let states: Vec<_> = known.versions.iter().map(|v| (v.number, v.deletion.is_some(), v.destroyed)).collect();
+    assert_eq!(states, [(1, true, false), (2, false, true), (3, false, false)]);
+
+    store.change("top", Change::Write { data: &entries("{}"), cas: None }).await.unwrap();
+    assert_eq!(store.list("").await.unwrap(), ["app/", "top"]);
+    assert_eq!(store.list("app/").await.unwrap(), ["a b/"]);
+    assert_eq!(store.list("app/a b").await.unwrap(), ["100% ü?#&"]);
+    store.change(path, Change::Remove).await.unwrap();
+    assert_eq!(store.read(path, Which::Current).await.unwrap_err(), Fault::Absent);
+    assert_eq!(store.change(path, Change::Patch { data: &entries("{}"), cas: None }).await, Err(Fault::Absent));
+}
+
+#[tokio::test]
+async fn version_1_keeps_one_value() {
+    let Some(server) = Server::start().await else { return };
+    server.admin("POST", "sys/mounts/old/kv", json!({ "type": "kv" })).await;
+    server.admin("POST", "sys/mounts/transit", json!({ "type": "transit" })).await;
+    let store = server.client("old/kv", root());
+    assert_eq!(store.ask_engine().await, Ok(Engine::V1));
+    for other in ["none", "old/kv/deeper", "transit"] {
+        let fault = server.client(other, root()).ask_engine().await.unwrap_err();
+        assert!(matches!(fault, Fault::Invalid(_) | Fault::Forbidden(_)), "{other}: {fault}");
+    }
+    let text = r#"{"big":123456789012345678901234567890,"one":1.0}"#;
+    assert_eq!(store.read("a/b", Which::Current).await.unwrap_err(), Fault::Absent);
+    store.change("a/b", Change::Write { data: &entries(text), cas: None }).await.unwrap();
+    let found = store.read("a/b", Which::Current).await.unwrap();
+    assert_eq!((found.data.expose().as_slice(), found.version), (text.as_bytes(), None));
+    assert_eq!(store.list("").await.unwrap(), ["a/"]);
+    assert!(matches!(store.read("a/b", Which::Version(1)).await, Err(Fault::Unsupported(_))));
+    assert!(matches!(store.metadata("a/b").await, Err(Fault::Unsupported(_))));
+    store.change("a/b", Change::Delete(None)).await.unwrap();
+    assert_eq!(store.list("").await.unwrap_err(), Fault::Absent);
+}
+
+#[tokio::test]
+async fn one_session_serves_all_and_is_begun_anew_once() {
+    let Some(server) = Server::start().await else { return };
+    let store = server.client("secret", server.role().await);
+    let reads = |path: &'static str| {
+        let reads = (0..20).map(|_| {
+            let store = store.clone();
+            tokio::spawn(async move { store.read(path, Which::Current).await.unwrap_err() })
+        });
+        let reads: Vec<_> = reads.collect();
+        async {
+            let mut faults = Vec::new();
+            for read in reads {
+                faults.push(read.await.unwrap());
+            }
+            faults.dedup();
+            faults
+        }
+    };
+    assert_eq!(reads("none").await, [Fault::Absent]);
+    let first = server.sessions().await;
+    assert_eq!(first.len(), 1, "one log-in for all");
+
+    server.admin("POST", "auth/token/revoke-accessor", json!({ "accessor": first[0] })).await;
+    assert_eq!(reads("none").await, [Fault::Absent]);
+    let second = server.sessions().await;
+    assert!(second.len() == 1 && second != first, "one log-in for all: {first:?}, {second:?}");
+
+    assert!(matches!(reads("closed").await[..], [Fault::Forbidden(_)]));
+    assert_eq!(server.sessions().await, second, "no log-in helps where rights are missing");
+    store.end_session().await;
+    assert_eq!(server.sessions().await, <[String; 0]>::default());
+}

@@ -1,0 +1,243 @@
+//! The audit answers questions: who read a secret, what did a token do; and it can be followed while it is written, by people
+//! and by what ships logs.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use keyward_tests::client::Client;
+use keyward_tests::cluster::Cluster;
+use keyward_tests::server::{ROOT, Server, binary};
+use keyward_tests::suite::{self, wait_for};
+use serde_json::{Value, json};
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+fn audit(address: &str, token: &str, arguments: &[&str]) -> Command {
+    let mut command = Command::new(binary());
+    command.arg("audit").args(arguments).env_clear();
+    command.env("KEYWARD_ADDR", address).env("KEYWARD_TOKEN", token).env("HOME", suite::scratch_dir("home"));
+    command
+}
+
+/// Makes `command` obey file modes. Root does so only without the capabilities that override them.
+fn subject_to_file_modes(command: Command) -> Command {
+    if !suite::is_root() {
+        return command;
+    }
+    let mut limited = Command::new("setpriv");
+    limited.args(["--inh-caps=-all", "--bounding-set=-dac_override,-dac_read_search"]);
+    limited.arg(command.get_program()).args(command.get_args());
+    limited.env_clear().envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    limited
+}
+
+fn lines(output: &Output) -> Vec<Value> {
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn token(client: &mut Client, name: &str) -> (String, String) {
+    let made = client.post("auth/token/create", &json!({"display_name": name, "policies": ["app"]})).expect(200).json();
+    let text = |field: &str| made["auth"][field].as_str().unwrap().to_owned();
+    (text("client_token"), text("accessor"))
+}
+
+#[test]
+fn who_read_a_secret_and_what_a_token_did() {
+    let server = Server::dev();
+    let mut root = server.client();
+    root.put("sys/policies/acl/app", &json!({"policy": "path \"secret/data/app\" { capabilities = [\"read\"] }"}))
+        .expect(204);
+    root.post("secret/data/app", &json!({"data": {"a": "b"}})).expect(200);
+    let (reader, accessor) = token(&mut root, "shop");
+    let mut shop = Client::new(&server.address, &reader);
+    shop.get("secret/data/app").expect(200);
+    shop.get("secret/data/other").expect(403);
+
+    let search = |token: &str, arguments: &[&str]| {
+        audit(&server.address, token, &[&["search"], arguments].concat()).output().unwrap()
+    };
+    // Who read secret/app? The files are found by asking the server.
+    let read = lines(&search(ROOT, &["-secret=secret/app", "-action=read", "-since=1h", "-format=json"]));
+    assert_eq!(read.len(), 1, "{read:?}");
+    assert_eq!(
+        read[0]["resolved"],
+        json!({"uri": "keyward+kv2://secret/app", "accessor": accessor, "display_name": "token-shop"})
+    );
+    let table = search(ROOT, &["-secret=secret/app", "-action=read"]);
+    let table = String::from_utf8_lossy(&table.stdout).into_owned();
+    let row = table.lines().last().unwrap();
+    for part in [&format!("token-shop ({accessor})"), "127.0.0.1", "read", "secret/app", "success"] {
+        assert!(row.contains(part), "{table}");
+    }
+
+    // What did this token do? Also after its end, when nobody knows its name any more.
+    root.post("auth/token/revoke-accessor", &json!({"accessor": accessor})).expect(204);
+    let done = lines(&search(ROOT, &[&format!("-token-accessor={accessor}"), "-format=json"]));
+    let what: Vec<_> =
+        done.iter().map(|one| (one["resolved"]["uri"].as_str(), one["outcome"].as_str().unwrap())).collect();
+    assert_eq!(what, [(Some("keyward+kv2://secret/app"), "success"), (None, "deny")]);
+    let denied = lines(&search(ROOT, &[&format!("-token-accessor={accessor}"), "-denied", "-format=json"]));
+    assert_eq!(denied.len(), 1);
+    assert!(search(ROOT, &["-secret=secret/app", "-until=1h"]).stdout.is_empty());
+
+    // Who may not resolve names searches by what the records have, and is told why.
+    let (nobody, _) = token(&mut root, "nobody");
+    let refused = search(&nobody, &["-secret=secret/app"]);
+    assert!(!refused.status.success());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("`update` on `audit/resolve`"), "{refused:?}");
+    let told = root.get("sys/audit-key").expect(200).json();
+    let folder = told["data"]["folder"].as_str().unwrap().to_owned();
+    let plain = search(&nobody, &["-denied", "-format=json", "-from", &folder]);
+    assert!(lines(&plain).iter().all(|one| one["resolved"] == json!({})));
+    assert!(String::from_utf8_lossy(&plain.stderr).contains("references are shown as they are"));
+
+    // Each look-up is in the audit itself.
+    let resolved = lines(&search(ROOT, &["-secret=secret/app", "-action=audit_resolve", "-format=json"]));
+    assert!(resolved.len() >= 2, "{resolved:?}");
+}
+
+#[test]
+fn the_files_of_all_nodes_are_searched_as_one() {
+    let cluster = Cluster::start(3);
+    for node in 0..3 {
+        cluster.client(node).post("secret/data/app", &json!({"data": {"n": node}})).expect(200);
+        cluster.client(node).get("secret/data/app").expect(200);
+    }
+    let folders: Vec<String> =
+        cluster.nodes.iter().map(|node| node.data.join("audit").to_string_lossy().into_owned()).collect();
+    let mut command =
+        audit(&cluster.nodes[0].address, &cluster.root, &["search", "-secret=secret/app", "-action=read"]);
+    let found = lines(&command.args(["-format=json", "-from"]).args(&folders).output().unwrap());
+    assert_eq!(found.len(), 3);
+    assert!(found.windows(2).all(|pair| pair[0]["ts"].as_str() <= pair[1]["ts"].as_str()));
+    let nodes: std::collections::BTreeSet<_> = found.iter().map(|one| one["node"].to_string()).collect();
+    assert_eq!(nodes.len(), 3, "each node recorded its own read");
+}
+
+#[test]
+fn damaged_and_unreadable_files_are_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let mut server = Server::durable(&data);
+    let root = server.initialise();
+    Client::new(&server.address, &root).get("sys/mounts").expect(200);
+    server.stop();
+    let files = data.join("audit");
+    let file = fs::read_dir(&files).unwrap().map(|file| file.unwrap().path());
+    let file = file.into_iter().find(|path| path.extension().is_some_and(|end| end == "jsonl")).unwrap();
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(&file, text.replacen("{\"", "{,", 1)).unwrap();
+    let from = files.to_string_lossy().into_owned();
+    let other = Server::dev();
+    let output = audit(&other.address, ROOT, &["search", "-from", &from, "-format=json"]).output().unwrap();
+    let told = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{told}");
+    assert!(told.contains(&format!("{} at byte 0", file.display())) && told.contains("may be missing"), "{told}");
+    assert!(!output.stdout.is_empty(), "the search went on");
+
+    fs::set_permissions(&files, fs::Permissions::from_mode(0o000)).unwrap();
+    let output = subject_to_file_modes(audit(&other.address, ROOT, &["search", "-from", &from])).output().unwrap();
+    fs::set_permissions(&files, fs::Permissions::from_mode(0o700)).unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("only the user that runs the server"), "{output:?}");
+}
+
+#[test]
+fn a_tail_follows_over_the_change_of_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = configuration(folder.path(), "segment_bytes = 1048576");
+    let server = Server::start(&["--config", &config]);
+    let root = server.initialise();
+    let mut client = Client::new(&server.address, &root);
+    let mut tail = audit(&server.address, &root, &["tail", "-f", "-after=0"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut seen = BufReader::new(tail.stdout.take().unwrap()).lines();
+    let mut next = 1;
+    let mut until = |request: &str| loop {
+        let record: Value = serde_json::from_str(&seen.next().unwrap().unwrap()).unwrap();
+        assert_eq!(record["seq"].as_u64(), Some(next));
+        next += 1;
+        if record["request_id"].as_str() == Some(request) {
+            return;
+        }
+    };
+    let files = || fs::read_dir(folder.path().join("data/audit")).unwrap().count();
+    let before = files();
+    while files() < before + 2 {
+        for _ in 0..200 {
+            client.get("sys/mounts").expect(200);
+        }
+        let told = client.get("sys/mounts").expect(200).json();
+        until(told["request_id"].as_str().unwrap());
+    }
+    tail.kill().unwrap();
+    tail.wait().unwrap();
+    let newest = lines(&audit(&server.address, &root, &["tail", "-n", "3"]).output().unwrap());
+    assert_eq!(newest.len(), 3);
+}
+
+/// A configuration file of a server in this folder, with these lines on its audit.
+fn configuration(folder: &Path, audit: &str) -> String {
+    let (path, data) = (folder.join("keyward.toml"), folder.join("data"));
+    let listen = "[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"";
+    fs::write(&path, format!("data = {data:?}\n{listen}\n[audit]\n{audit}\n")).unwrap();
+    path.to_string_lossy().into_owned()
+}
+
+#[test]
+fn the_plain_stream_has_every_record_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let stream = folder.path().join("audit.jsonl");
+    let config = configuration(folder.path(), &format!("stream = {stream:?}"));
+    let mut root = String::new();
+    for turn in 0..4 {
+        let mut server = Server::start(&["--config", &config]);
+        if turn == 0 {
+            root = server.initialise();
+        }
+        let mut client = Client::new(&server.address, &root);
+        for _ in 0..200 {
+            client.get("sys/mounts").expect(200);
+        }
+        if turn == 1 {
+            fs::rename(&stream, folder.path().join("audit.jsonl.1")).unwrap();
+            client.get("sys/mounts").expect(200);
+            wait_for("a new file", WAIT_MAX, || stream.exists().then_some(()));
+        }
+        if turn == 2 {
+            server.kill();
+        } else {
+            assert!(server.stop().success(), "{}", server.stderr());
+        }
+    }
+    let read = |path: &Path| fs::read_to_string(path).unwrap();
+    let streamed = read(&folder.path().join("audit.jsonl.1")) + &read(&stream);
+    let files = fs::read_dir(folder.path().join("data/audit")).unwrap().map(|file| file.unwrap().path());
+    let files = files.filter(|path| path.extension().is_some_and(|end| end == "jsonl"));
+    assert!(streamed == files.map(|file| read(&file)).collect::<String>(), "the stream is not what the audit has");
+}
+
+#[test]
+fn standard_output_has_records_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = configuration(folder.path(), "stream = \"stdout\"");
+    let mut command = Command::new(binary());
+    command.args(["server", "--config", &config]).env("HOME", suite::scratch_dir("home"));
+    let mut server = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut greeting = BufReader::new(server.stderr.take().unwrap()).lines();
+    let address =
+        greeting.find_map(|line| line.unwrap().split_once("http://").map(|(_, rest)| format!("http://{rest}")));
+    let client = Client::new(address.unwrap().trim(), ROOT);
+    client.without_token().put("sys/init", &json!({})).expect(200);
+    let mut records = BufReader::new(server.stdout.take().unwrap()).lines();
+    let first: Value = serde_json::from_str(&records.next().unwrap().unwrap()).unwrap();
+    assert_eq!(first["seq"], 1);
+    Command::new("kill").arg(server.id().to_string()).status().unwrap();
+    let all: Vec<Value> = records.map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect();
+    assert!(server.wait().unwrap().success());
+    assert_eq!(all.last().unwrap()["event"], "AUDIT_CHECKPOINT");
+    assert_eq!(all.last().unwrap()["seq"].as_u64(), Some(all.len() as u64 + 1));
+}

@@ -1,0 +1,575 @@
+//! Backup and restore with the real binary: a cluster that is lost, every seal, bad files, crashes, single secrets, and `vault`.
+
+use std::fs;
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Instant;
+
+use keyward_server::backup::{self, BackupError};
+use keyward_tests::client::Client;
+use keyward_tests::cluster::{Cluster, SETTLE_MAX};
+use keyward_tests::prerequisite;
+use keyward_tests::server::{ROOT, Server, binary};
+use keyward_tests::{archive, suite};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// Runs a command line in `folder`. Either way it returns all that was printed.
+fn run(
+    program: &Path,
+    folder: &Path,
+    (address, token): (&str, &str),
+    line: &str,
+    input: &str,
+) -> Result<String, String> {
+    let mut command = Command::new(program);
+    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).current_dir(folder);
+    command.env("HOME", folder).env("VAULT_ADDR", address).env("VAULT_TOKEN", token).args(line.split_whitespace());
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
+    let output = child.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    eprintln!("$ {line}\n{said}");
+    if output.status.success() { Ok(said) } else { Err(said) }
+}
+
+#[track_caller]
+fn says(said: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| said.contains(part)), "{parts:?} in:\n{said}");
+}
+
+fn put(client: &mut Client, path: &str, value: &str) {
+    client.put(&format!("secret/data/{path}"), &json!({ "data": { "v": value } })).expect(200);
+}
+
+#[track_caller]
+fn get(client: &mut Client, path: &str) -> Value {
+    client.get(&format!("secret/data/{path}")).expect(200).json()["data"]["data"]["v"].take()
+}
+
+fn token(client: &mut Client, name: &str, policy: &str, kind: &str) -> String {
+    client.put(&format!("sys/policies/acl/{name}"), &json!({ "policy": policy })).expect(204);
+    let made = client.post("auth/token/create-orphan", &json!({ "policies": [name], "type": kind })).expect(200).json();
+    made["auth"]["client_token"].as_str().unwrap().to_owned()
+}
+
+fn lines(keys: &Value) -> String {
+    keys.as_array().unwrap().iter().map(|key| format!("{}\r\n", key.as_str().unwrap())).collect()
+}
+
+/// A single node whose data folder is `name` in the folder in which commands run.
+struct Node<'a> {
+    server: Server,
+    folder: &'a Path,
+    data: PathBuf,
+    token: String,
+}
+
+impl<'a> Node<'a> {
+    fn start(folder: &'a TempDir, name: &str, seal: &str, token: &str) -> Self {
+        let data = folder.path().join(name);
+        let server =
+            Server::start(&["--data", data.to_str().unwrap(), "--listen", "127.0.0.1:0", "--plain", "--seal", seal]);
+        Self { server, folder: folder.path(), data, token: token.to_owned() }
+    }
+
+    /// Initialised and unsealed, with `secret/kept`; also what init answered.
+    fn filled(folder: &'a TempDir, name: &str, seal: &str, init: &Value) -> (Self, Value) {
+        let mut node = Self::start(folder, name, seal, "");
+        let made = node.client().put("sys/init", init).expect(200).json();
+        node.token = made["root_token"].as_str().unwrap().to_owned();
+        node.unseal(&lines(&made["keys"]));
+        node.keyward("secrets enable -path=secret kv-v2").unwrap();
+        put(&mut node.client(), "kept", name);
+        (node, made)
+    }
+
+    fn client(&self) -> Client {
+        Client::new(&self.server.address, &self.token)
+    }
+
+    fn keyward(&self, line: &str) -> Result<String, String> {
+        self.typing(line, "")
+    }
+
+    fn typing(&self, line: &str, input: &str) -> Result<String, String> {
+        run(binary(), self.folder, (&self.server.address, &self.token), line, input)
+    }
+
+    fn unseal(&self, keys: &str) {
+        keys.lines().for_each(|key| drop(self.client().put("sys/unseal", &json!({ "key": key })).expect(200)));
+    }
+
+    fn crash(&mut self) {
+        self.server.kill();
+        self.server = Server::durable(&self.data);
+    }
+
+    /// The value of `secret/kept`, once the node serves.
+    fn kept(&self) -> Value {
+        suite::wait_for("it serves", SETTLE_MAX, || (self.client().get("sys/mounts").status != 503).then_some(()));
+        get(&mut self.client(), "kept")
+    }
+}
+
+#[test]
+fn a_cluster_is_backed_up_under_load_lost_and_restored() {
+    const WRITERS: usize = 6;
+    let mut cluster = Cluster::start(3);
+    let (folder, root) = (cluster.folder().to_owned(), cluster.root.clone());
+    let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.address.clone()).collect();
+    let keyward = |node: usize, token: &str, line: &str| run(binary(), &folder, (&addresses[node], token), line, "");
+    let mut step = Instant::now();
+    let mut took = |what: &str| eprintln!("{what}: {:.2?}", std::mem::replace(&mut step, Instant::now()).elapsed());
+    let value = |writer: usize, number: u64| format!("plain-value-{writer}-{number} ").repeat(500);
+    let right = r#"path "sys/storage/raft/snapshot" { capabilities = ["read"] }"#;
+    let saver = token(&mut cluster.client(0), "plain-name", right, "service");
+    let (old_id, old_join) = (cluster.server(0).seal_status()["cluster_id"].take(), cluster.join_token(0, &json!({})));
+
+    let (written, stop) = ([const { AtomicU64::new(0) }; WRITERS], AtomicBool::new(false));
+    let counts = || written.each_ref().map(|count| count.load(SeqCst));
+    let acknowledged = std::thread::scope(|scope| {
+        for (writer, count) in written.iter().enumerate() {
+            let (mut client, stop) = (cluster.client(writer % 3), &stop);
+            scope.spawn(move || {
+                for number in (0..).take_while(|_| !stop.load(SeqCst)) {
+                    put(&mut client, &format!("plain-name{writer}/{number}"), &value(writer, number));
+                    count.store(number + 1, SeqCst);
+                }
+            });
+        }
+        suite::try_wait(SETTLE_MAX, || counts().iter().all(|count| *count >= 50).then_some(()));
+        took("written");
+        let acknowledged = counts();
+        let saved = keyward(1, &saver, "operator backup all.snap");
+        stop.store(true, SeqCst);
+        saved.unwrap();
+        acknowledged
+    });
+    took("backed up");
+    assert_ne!(counts(), acknowledged, "writes went on");
+    let file = fs::read(folder.join("all.snap")).unwrap();
+    assert!(archive::members(&file).len() > 6, "several parts");
+    assert!(!file.windows(9).any(|bytes| bytes == b"plain-nam" || bytes == b"plain-val"));
+    cluster.client(0).with_token(&saver).get("secret/data/plain-name0/0").expect(403);
+    says(&keyward(0, &saver, "operator raft snapshot restore all.snap").unwrap_err(), &["may not write"]);
+    says(&keyward(0, &root, "operator raft snapshot restore -force all.snap").unwrap_err(), &["one of several"]);
+
+    fs::copy(cluster.nodes[2].data.join("seal/key"), folder.join("safe.key")).unwrap();
+    for node in 0..3 {
+        cluster.kill(node);
+        fs::rename(&cluster.nodes[node].data, folder.join(format!("lost{node}"))).unwrap();
+    }
+    cluster.restart(0);
+    took("lost, and an empty node started");
+    says(&keyward(0, "", "operator restore all.snap").unwrap_err(), &["no key is at hand", "a key file"]);
+    let said = keyward(0, "", "operator restore -key-file=safe.key all.snap").unwrap();
+    says(&said, &["safe.key opens it", "revoked since then work again", "operator resume"]);
+    took("restored");
+    assert_ne!(cluster.server(0).seal_status()["cluster_id"], old_id);
+    for node in [1, 2] {
+        let join = cluster.join_token(0, &json!({}));
+        cluster.join(node, &join).unwrap();
+    }
+    cluster.settle();
+    took("three voters again");
+    for (writer, acknowledged) in acknowledged.into_iter().enumerate() {
+        let mut client = cluster.client(writer % 3);
+        let listed = client.list(&format!("secret/metadata/plain-name{writer}")).expect(200).json();
+        let found = listed["data"]["keys"].as_array().unwrap().len() as u64;
+        assert!(found >= acknowledged);
+        // No gap either: the backup is of one moment.
+        (0..found).for_each(|n| assert_eq!(get(&mut client, &format!("plain-name{writer}/{n}")), value(writer, n)));
+    }
+    took("read back");
+    says(&keyward(2, &root, "status").unwrap(), &["Paused", "operator resume"]);
+    says(&keyward(2, &saver, "operator resume").unwrap_err(), &["may not write"]);
+    keyward(2, &root, "operator resume").unwrap();
+    cluster.agree(&[0, 1, 2]);
+    assert!(!keyward(1, &root, "status").unwrap().contains("Paused"));
+
+    // A folder is destroyed by accident, and comes back through a follower.
+    let follower = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
+    let mut client = cluster.client(follower);
+    (0..50).for_each(|n| drop(client.delete(&format!("secret/metadata/plain-name0/{n}")).expect(204)));
+    says(&keyward(follower, &root, "operator restore -path=secret/plain-name0 all.snap").unwrap(), &["50 restored"]);
+    (0..50).for_each(|n| assert_eq!(get(&mut client, &format!("plain-name0/{n}")), value(0, n)));
+    took("a folder destroyed and restored");
+
+    cluster.kill(2);
+    fs::remove_dir_all(&cluster.nodes[2].data).unwrap();
+    says(&cluster.join(2, &old_join).unwrap_err(), &["cluster"]);
+    drop(fs::remove_dir_all(&cluster.nodes[2].data));
+    fs::rename(folder.join("lost2"), &cluster.nodes[2].data).unwrap();
+    cluster.restart(2);
+    cluster.wait("an old node is refused", || cluster.server(2).stderr().contains("not of this cluster").then_some(()));
+}
+
+#[test]
+fn every_seal_opens_its_backup() {
+    for (seal, init, field, needs) in [
+        ("shamir", json!({ "secret_shares": 3, "secret_threshold": 2 }), "keys_base64", "2 of 3 unseal shares"),
+        (
+            "key_file",
+            json!({ "recovery_shares": 3, "recovery_threshold": 2 }),
+            "recovery_keys",
+            "2 of 3 recovery shares",
+        ),
+        ("passphrase", json!({ "passphrase": "four words, one comma" }), "", "the passphrase"),
+    ] {
+        let folder = TempDir::new().unwrap();
+        let (old, made) = Node::filled(&folder, "old", seal, &init);
+        let keys = init["passphrase"].as_str().map_or_else(|| lines(&made[field]), str::to_owned);
+        old.keyward("operator rotate").unwrap();
+        old.keyward("operator raft snapshot save a.snap").unwrap();
+
+        let mut new = Node::start(&folder, "new", seal, &old.token);
+        says(&new.typing("operator restore a.snap", "another").unwrap_err(), &["does not open", needs]);
+        // Shares as they were printed.
+        let label = if seal == "passphrase" { "" } else { "Unseal Key 1: " };
+        let printed: Vec<_> = keys.lines().map(|line| format!("{label}{line}")).collect();
+        fs::write(folder.path().join("keys"), printed.join("\n")).unwrap();
+        new.keyward("operator restore -dry-run -key-file=keys a.snap").unwrap();
+        let with = seal.replace("key_file", "recovery");
+        old.keyward(&format!("operator seals check -with={with} -key-file=keys")).unwrap();
+
+        new.typing("operator restore a.snap", &keys).unwrap();
+        assert_eq!(get(&mut new.client(), "kept"), "old");
+        new.crash();
+        assert_eq!(new.server.seal_status()["sealed"], seal != "key_file");
+        new.unseal(&keys);
+        assert_eq!(new.kept(), "old");
+
+        // The keys come afterwards, and after a crash between the two halves of the restore.
+        let mut later = Node::start(&folder, "later", seal, &old.token);
+        says(&later.keyward("operator restore -unseal-later a.snap").unwrap(), &["operator unseal"]);
+        later.crash();
+        later.unseal(&keys);
+        assert_eq!(later.kept(), "old");
+        assert_ne!(later.server.seal_status()["cluster_id"], old.server.seal_status()["cluster_id"]);
+        later.crash();
+        assert_eq!(later.server.seal_status()["sealed"], seal != "key_file");
+    }
+}
+
+#[test]
+fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
+    let (folder, shape) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
+    let (mut old, made) = Node::filled(&folder, "old", "shamir", &shape);
+    let first = lines(&made["keys"]);
+    // A rekey without verification keeps the previous shares for a while, and so does the backup.
+    let nonce = old.client().put("sys/rekey/init", &shape).expect(200).json()["nonce"].take();
+    let rekeyed = old.client().put("sys/rekey/update", &json!({ "nonce": nonce, "key": first.trim() })).expect(200);
+    let second = lines(&rekeyed.json()["keys"]);
+    old.keyward("operator backup rekeyed.snap").unwrap();
+    let unlucky = Node::start(&folder, "unlucky", "shamir", &old.token);
+    unlucky.keyward("operator restore -unseal-later rekeyed.snap").unwrap();
+    unlucky.typing("operator unseal -with=previous", &first).unwrap();
+    assert_eq!(unlucky.kept(), "old");
+    old.typing("operator seals add key_file", &second).unwrap();
+    let seals = |node: &Node<'_>| node.server.seal_status()["keyward_seals"].take();
+    let both = json!(["keyfile", "shamir"]);
+    suite::wait_for("the key file is enrolled", SETTLE_MAX, || (seals(&old) == both).then_some(()));
+    old.keyward("operator backup both.snap").unwrap();
+
+    for (name, flag, typed) in [("by-file", "-key-file=old/seal/key", ""), ("by-share", "", &second)] {
+        let mut new = Node::start(&folder, name, "shamir", &old.token);
+        new.typing("operator restore both.snap", &first).unwrap_err();
+        new.typing(&format!("operator restore {flag} both.snap"), typed).unwrap();
+        new.crash();
+        assert_eq!(new.kept(), "old");
+        assert!(seals(&new) == both && new.server.seal_status()["type"] == "shamir");
+    }
+
+    // In place, and on a node that has opened its port for others.
+    let void = old.keyward("operator join-token").unwrap();
+    put(&mut old.client(), "kept", "later");
+    old.keyward("operator raft snapshot restore rekeyed.snap").unwrap();
+    let late = old.typing("server --join - --data late --listen 127.0.0.1:0 --plain", void.lines().next().unwrap());
+    says(&late.unwrap_err(), &["make a new join token"]);
+    old.keyward("operator join-token").unwrap();
+    old.crash();
+    assert_eq!((old.kept(), seals(&old)), (json!("old"), both));
+    assert!(!old.keyward("operator seals list").unwrap().contains("previous"));
+}
+
+/// With its first join token a node gets an address in Raft. That changes the members, and leaves it the only one.
+#[test]
+fn a_single_node_is_never_told_that_it_is_one_of_several() {
+    // The change is over within a millisecond or two: one node alone would mostly miss it.
+    for _ in 0..12 {
+        let folder = TempDir::new().unwrap();
+        let (node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+        let (mut operator, mut client, began) = (node.client(), node.client(), Instant::now());
+        std::thread::scope(|scope| {
+            scope.spawn(|| drop(operator.post("sys/cluster/join-token", &json!({})).expect(200)));
+            while !node.server.stderr().contains("the members changed") {
+                assert!(began.elapsed() < SETTLE_MAX);
+                says(&client.post("sys/storage/raft/snapshot", &json!({})).expect(400).text(), &["not a backup"]);
+            }
+        });
+    }
+}
+
+#[test]
+fn tokens_go_on_or_end_and_no_store_is_called_before_resume() {
+    let (folder, store) = (TempDir::new().unwrap(), Server::dev());
+    let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let mount = json!({ "type": "openbao", "store": { "address": store.address, "mount": "secret", "token": ROOT } });
+    old.client().post("sys/mounts/legacy", &mount).expect(204);
+    let right = r#"path "secret/*" { capabilities = ["read"] }"#;
+    let tokens = ["service", "batch"].map(|kind| token(&mut old.client(), "app", right, kind));
+    let reads = |node: &Node<'_>, token: &str| node.client().with_token(token).get("secret/data/kept").status;
+    old.keyward("operator backup a.snap").unwrap();
+
+    let mut new = Node::start(&folder, "new", "key_file", &old.token);
+    fs::create_dir_all(new.data.join("seal")).unwrap();
+    fs::copy(old.data.join("seal/key"), new.data.join("seal/key")).unwrap();
+    says(&new.keyward("operator restore -dry-run a.snap").unwrap(), &["own key file opens it", "Nothing was changed"]);
+    new.keyward("operator restore a.snap").unwrap();
+    new.crash();
+    assert_eq!(tokens.each_ref().map(|token| reads(&new, token)), [200, 200]);
+    says(&new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(503).text(), &["operator resume"]);
+    store.client().get("secret/data/a").expect(404);
+    new.keyward("operator resume").unwrap();
+    new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(200);
+
+    // This node has a key file of its own already. It keeps it, and the old one opens its backups, too.
+    let mut clean = Node::start(&folder, "clean", "key_file", "");
+    fs::create_dir_all(clean.data.join("seal")).unwrap();
+    fs::write(clean.data.join("seal/key"), "A".repeat(43) + "=").unwrap();
+    let said = clean.keyward("operator restore -revoke-tokens -key-file=old/seal/key a.snap").unwrap();
+    clean.token = said.split("not shown again: ").nth(1).unwrap().lines().next().unwrap().to_owned();
+    let fresh = token(&mut clean.client(), "app", right, "batch");
+    for _ in 0..2 {
+        assert_eq!(
+            [&tokens[0], &tokens[1], &old.token, &fresh].map(|token| reads(&clean, token)),
+            [403, 403, 403, 200]
+        );
+        clean.crash();
+    }
+    clean.keyward("operator backup b.snap").unwrap();
+    clean.keyward("operator raft snapshot inspect -key-file=old/seal/key b.snap").unwrap();
+}
+
+#[test]
+fn bad_backups_and_a_kill_change_nothing() {
+    let folder = TempDir::new().unwrap();
+    let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    old.keyward("operator backup a.snap").unwrap();
+    let (file, key) = (fs::read(folder.path().join("a.snap")).unwrap(), suite::read(old.data.join("seal/key")));
+    let flipped = |at: usize| [&file[..at], &[file[at] ^ 1], &file[at + 1..]].concat();
+    // The ten bytes of the gzip header say nothing about the content.
+    for at in (10..file.len()).step_by(13).chain(file.len() - 13..file.len()) {
+        assert!(matches!(backup::check(&file[..at]), Err(BackupError::Cut(_))), "cut at {at}");
+        assert!(backup::check(&flipped(at)[..]).is_err(), "flipped at {at}");
+    }
+    let changed = |member: usize, change: &dyn Fn(&mut Vec<u8>)| {
+        let mut members = archive::members(&file);
+        change(&mut members[member].1);
+        archive::pack(&members)
+    };
+    let with = |field: &str, value: u64| {
+        changed(0, &|text| {
+            let mut manifest: Value = serde_json::from_slice(text).unwrap();
+            manifest[field] = json!(value);
+            *text = manifest.to_string().into_bytes();
+        })
+    };
+    let mut new = Node::start(&folder, "new", "key_file", &old.token);
+    for (bad, why) in [
+        (file[..file.len() / 2].to_vec(), "cut off"),
+        (flipped(file.len() / 3), "damaged"),
+        ([&file[..], &file[..]].concat(), "follows its last member"),
+        (b"{\"errors\":[]}".to_vec(), "not a backup"),
+        (Vec::new(), "not a backup"),
+        (with("ConfigurationIndex", 1), "Vault or OpenBao"),
+        (with("format", 99), "newer release"),
+        (with("keyward_backup", 99), "newer release"),
+        (with("created", 1), "signature"),
+        (changed(1, &|part| *part.last_mut().unwrap() ^= 1), "signature"),
+    ] {
+        fs::write(folder.path().join("bad.snap"), &bad).unwrap();
+        says(&new.keyward("operator restore -key-file=old/seal/key bad.snap").unwrap_err(), &[why]);
+        let sent = new.client().send("POST", "/v1/sys/restore", &[("Keyward-Backup-Key", key.trim())], Some(&bad));
+        says(&sent.unwrap().expect(400).text(), &[why]);
+        for path in ["/v1/sys/storage/raft/snapshot-force", "/v1/sys/restore/secrets?path=secret"] {
+            let sent = old.client().send("POST", path, &[("X-Vault-Token", &old.token)], Some(&bad));
+            says(&sent.unwrap().expect(400).text(), &[why]);
+        }
+    }
+    says(&new.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["a key file"]);
+    says(&old.client().send("POST", "/v1/sys/restore", &[], Some(&file)).unwrap().expect(400).text(), &["initialized"]);
+    says(&old.keyward("operator restore a.snap").unwrap_err(), &["operator raft snapshot restore"]);
+    assert!(old.server.seal_status()["paused"].is_null() && !new.data.join("seal/key").exists());
+
+    let staged = new.data.join("state/restore");
+    suite::wait_for("nothing is left", SETTLE_MAX, || (!staged.exists()).then_some(()));
+    let mut upload = TcpStream::connect(new.server.address.trim_start_matches("http://")).unwrap();
+    let (key, length) = (key.trim(), file.len());
+    write!(
+        upload,
+        "POST /v1/sys/restore HTTP/1.1\r\nHost: a\r\nKeyward-Backup-Key: {key}\r\nContent-Length: {length}\r\n\r\n"
+    )
+    .unwrap();
+    upload.write_all(&file[..length / 2]).unwrap();
+    suite::wait_for("the upload begins", SETTLE_MAX, || staged.exists().then_some(()));
+    new.crash();
+    assert!(new.server.seal_status()["initialized"] == false && !staged.exists());
+    new.keyward("operator restore -key-file=old/seal/key a.snap").unwrap();
+    assert_eq!(new.kept(), "old");
+}
+
+#[test]
+fn a_kill_while_the_state_is_installed_leaves_all_or_nothing() {
+    let folder = TempDir::new().unwrap();
+    let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    old.keyward("operator backup a.snap").unwrap();
+    let line = "operator restore -key-file=old/seal/key a.snap";
+    for (round, sign) in
+        ["seal/key", "cluster/recovery.json", "state/state-1.db", "state/state.current"].iter().enumerate()
+    {
+        let mut new = Node::start(&folder, &format!("new{round}"), "key_file", &old.token);
+        let address = new.server.address.clone();
+        std::thread::scope(|scope| {
+            let restoring = scope.spawn(|| run(binary(), folder.path(), (&address, ""), line, ""));
+            while !new.data.join(sign).exists() && !restoring.is_finished() {
+                std::thread::yield_now();
+            }
+            new.crash();
+        });
+        if new.server.seal_status()["initialized"] == false {
+            new.keyward(line).unwrap();
+        }
+        assert_eq!(new.kept(), "old");
+        let status = new.server.seal_status();
+        assert!(status["paused"] == true && status["cluster_id"] != old.server.seal_status()["cluster_id"]);
+        put(&mut new.client(), "kept", "later");
+        new.crash();
+        assert_eq!(new.kept(), "later");
+    }
+}
+
+#[test]
+fn secrets_come_back_as_new_versions_under_their_policies() {
+    let folder = TempDir::new().unwrap();
+    let (mut node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let mut client = node.client();
+    for name in ["app/db", "app/api", "app/same", "app/old", "app/tls/key", "app/hidden", "apple"] {
+        put(&mut client, &format!("prod/{name}"), name);
+    }
+    for line in [
+        "secrets enable -path=flat kv",
+        "kv put flat/a v=1",
+        "kv put flat/b v=1",
+        "kv delete secret/prod/app/old",
+        "kv metadata put -cas-required=true -custom-metadata=team=web secret/prod/app/tls/key",
+        "operator backup a.snap",
+        "operator rotate",
+        "kv destroy -versions=1 secret/prod/app/db",
+        "kv metadata delete secret/prod/app/tls/key",
+        "kv delete flat/a",
+        "kv put flat/b v=2",
+    ] {
+        node.keyward(line).unwrap();
+    }
+    ["app/api", "app/hidden", "app/new", "apple"]
+        .iter()
+        .for_each(|name| put(&mut client, &format!("prod/{name}"), "later"));
+    says(&node.keyward("operator restore -dry-run -path=secret/prod/app a.snap").unwrap(), &["4 to restore"]);
+    says(&node.keyward("operator restore -path=secret/none a.snap").unwrap_err(), &["no secret at or below"]);
+    says(&node.keyward("operator restore -path=cubbyhole a.snap").unwrap_err(), &["not below a KV mount"]);
+    says(&node.keyward("operator restore -path=flat a.snap").unwrap_err(), &["1 restored, 1 failed"]);
+    assert_eq!(["flat/a", "flat/b"].map(|path| client.get(path).json()["data"]["v"].take()), ["1", "2"]);
+
+    let right = r#"path "sys/restore/secrets" { capabilities = ["update"] }
+        path "secret/data/prod/*" { capabilities = ["read", "create", "update"] }
+        path "secret/data/prod/app/api" { capabilities = ["read"] }
+        path "secret/data/prod/app/hidden" { capabilities = ["update"] }"#;
+    let root = std::mem::replace(&mut node.token, token(&mut client, "team", right, "service"));
+    let said = node.keyward("operator restore -path=secret/prod/app a.snap").unwrap_err();
+    says(&said, &["restored as version 2", "2 restored, 1 unchanged, 1 skipped, 2 denied"]);
+    assert!(!said.contains("hidden"));
+    let values = ["app/db", "app/tls/key", "app/api", "app/hidden", "app/new", "apple"]
+        .map(|name| get(&mut client, &format!("prod/{name}")));
+    assert_eq!(values, ["app/db", "app/tls/key", "later", "later", "later", "later"]);
+    let metadata = client.get("secret/metadata/prod/app/tls/key").json()["data"].take();
+    assert!(metadata["cas_required"] == true && metadata["custom_metadata"]["team"] == "web", "{metadata}");
+
+    let files = fs::read_dir(node.data.join("audit")).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
+    let trail: String = files.map(|bytes| String::from_utf8_lossy(&bytes).trim_end_matches('\0').to_owned()).collect();
+    let restore: Value =
+        serde_json::from_str(trail.lines().rfind(|line| line.contains("\"restore\"")).unwrap()).unwrap();
+    let request = restore["request_id"].as_str().unwrap_or_else(|| panic!("{restore}"));
+    let count = |text: &str| trail.lines().filter(|line| line.contains(request) && line.contains(text)).count();
+    assert_eq!((count("\"success\""), count("\"deny\"")), (3, 2), "the request, and each secret");
+
+    node.token = root;
+    says(&node.keyward("operator restore -path=secret/prod/app/api a.snap").unwrap(), &["as version 3"]);
+    assert_eq!(get(&mut client, "prod/app/api?version=2"), "later");
+    let (other, _) = Node::filled(&folder, "other", "key_file", &json!({}));
+    says(&other.keyward("operator restore -path=secret a.snap").unwrap_err(), &["another cluster"]);
+    other.keyward("operator restore -path=secret -key-file=old/seal/key a.snap").unwrap();
+    assert_eq!(other.kept(), "old");
+}
+
+#[test]
+fn a_folder_restore_shows_no_more_than_the_kv_routes() {
+    let folder = TempDir::new().unwrap();
+    let (mut node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
+    let mut client = node.client();
+    for name in ["prod/a", "prod/b"] {
+        put(&mut client, name, "old");
+    }
+    node.keyward("operator backup a.snap").unwrap();
+    put(&mut client, "prod/a", "new");
+    let restore = r#"path "sys/restore/secrets" { capabilities = ["update"] }"#;
+    let limited = |limit: &str| {
+        format!("{restore}\npath \"secret/data/prod/a\" {{ capabilities = [\"read\", \"update\"] {limit} }}")
+    };
+    let [nobody, current_only, filtered] = [
+        ("nobody", restore.to_owned()),
+        ("current-only", limited("denied_parameters = { version = [] }")),
+        ("filtered", limited("denied_parameters = { data = [] }")),
+    ]
+    .map(|(name, policy)| token(&mut client, name, &policy, "service"));
+
+    node.token = nobody;
+    let [full, empty, unmounted] = ["secret/prod", "secret/none", "none/prod"]
+        .map(|path| node.keyward(&format!("operator restore -path={path} a.snap")).unwrap_err());
+    assert_eq!((&full, &full), (&empty, &unmounted));
+
+    for limited in [current_only, filtered] {
+        node.token = limited;
+        says(&node.keyward("operator restore -path=secret/prod a.snap").unwrap_err(), &["1 denied"]);
+        assert_eq!(get(&mut client, "prod/a"), "new");
+    }
+}
+
+#[test]
+fn vault_saves_and_restores() {
+    let Some(program) = prerequisite::program("vault") else { return };
+    let (folder, init) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
+    let vault = |node: &Node<'_>, line: &str| {
+        run(&program, folder.path(), (&node.server.address, &node.token), &format!("operator raft snapshot {line}"), "")
+    };
+    let (old, made) = Node::filled(&folder, "old", "shamir", &init);
+    vault(&old, "save a.snap").unwrap();
+    put(&mut old.client(), "kept", "later");
+    vault(&old, "restore a.snap").unwrap();
+    assert_eq!(get(&mut old.client(), "kept"), "old");
+    put(&mut old.client(), "kept", "later");
+
+    let (mut new, _) = Node::filled(&folder, "new", "shamir", &init);
+    says(&vault(&new, "restore a.snap").unwrap_err(), &["another cluster", "-force"]);
+    assert_eq!(new.kept(), "new");
+    vault(&new, "restore -force a.snap").unwrap();
+    new.unseal(&lines(&made["keys"]));
+    new.token.clone_from(&old.token);
+    assert_eq!(new.kept(), "old");
+    new.server.stop();
+    new.keyward("audit verify new/audit").unwrap();
+}

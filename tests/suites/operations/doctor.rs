@@ -1,0 +1,150 @@
+//! `keyward doctor` on real nodes: healthy, and with one fault after the other.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use keyward_server::build::FORMAT;
+use keyward_tests::cluster::Cluster;
+use keyward_tests::disk::Disk;
+use keyward_tests::server::{Server, binary};
+use keyward_tests::suite;
+use serde_json::{Value, json};
+
+const ALL: [usize; 3] = [0, 1, 2];
+
+#[test]
+fn a_cluster_that_falls_apart_is_diagnosed_at_each_step() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.await_leader(&ALL).0;
+    let [one, other] = cluster.others(&[leader])[..] else { panic!() };
+    // The policy of the manual is enough.
+    let page = suite::read(suite::root().join("docs/operate/doctor.md"));
+    let policy = page.lines().filter(|line| line.starts_with("path \"")).collect::<Vec<_>>().join("\n");
+    cluster.client(leader).put("sys/policies/acl/doctor", &json!({"policy": policy})).expect(204);
+    let token = cluster.client(leader).post("auth/token/create", &json!({"policies": ["doctor"]})).json();
+    let token = token["auth"]["client_token"].as_str().unwrap();
+    let until = |cluster: &Cluster, at: usize, wanted: &str| {
+        let ask = || Some(doctor(&cluster.nodes[at].address, token, &[])).filter(|found| found.contains(wanted));
+        cluster.wait(wanted, ask).0
+    };
+
+    let found = until(&cluster, one, "ok peers: 3 of 3 voters connected; 1 can be lost");
+    assert!(!found.contains("fail ") && !found.contains("warn token"), "{found}");
+    for node in ALL {
+        has(&found, &format!("ok clock node{node}:"));
+        has(&found, &format!(" disk node{node}:"));
+    }
+    has(&found, &format!("format {FORMAT} is in use"));
+    has(&doctor(&cluster.nodes[one].address, "", &[]), "warn token: there is no token");
+    has(&doctor(&cluster.nodes[one].address, "s.wrong", &[]), "warn token: the token is invalid");
+
+    // The sealed node itself is asked, and the others are found through it.
+    cluster.client(one).put("sys/seal", &json!({})).expect(204);
+    has(&until(&cluster, one, &format!("fail seal node{one}: sealed")), &format!("ok seal node{other}:"));
+
+    cluster.kill(one);
+    has(&until(&cluster, other, &format!("fail peers node{one}: does not answer")), "none can be lost");
+    until(&cluster, one, "fail server: nothing answers");
+
+    cluster.kill(leader);
+    has(&until(&cluster, other, "fail peers: 1 of 3 voters connected: no quorum"), "fail leader: no node leads");
+}
+
+#[test]
+fn the_files_of_a_server_are_checked_also_when_it_is_down() {
+    let folder = tempfile::tempdir().unwrap();
+    let [data, key, config] = ["data", "key", "keyward.toml"].map(|name| folder.path().join(name));
+    let settings =
+        format!("data = {data:?}\nseal.key_file = {key:?}\nlisten.address = '127.0.0.1:0'\nlisten.tls = 'plain'\n");
+    fs::write(&config, &settings).unwrap();
+    let flag = format!("-config={}", config.display());
+    let mut server = Server::start(&[&flag]);
+    let address = server.address.clone();
+    has(&doctor(&address, "", &[&flag]), "fail seal: not initialised");
+    let root = server.initialise();
+    let look = || doctor(&address, &root, &[&flag]);
+    has(&look(), "ok permissions:");
+
+    // The server runs well, and would not start again.
+    assert!(!look().contains("wrong key"));
+    fs::write(&key, format!("{}A=\n", "k".repeat(42))).unwrap();
+    has(&look(), "its key file holds a wrong key");
+    fs::remove_file(&key).unwrap();
+    has(&look(), "fail seal: the key file");
+
+    server.stop();
+    fs::write(&key, "no key").unwrap();
+    fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(&data, Permissions::from_mode(0o777)).unwrap();
+    fs::remove_dir_all(data.join("log")).unwrap();
+    let found = look();
+    for wanted in
+        ["fail server:", "not a key", "fail permissions: other users", "warn permissions:", "lacks log", " free\n"]
+    {
+        has(&found, wanted);
+    }
+    fs::write(&config, settings + "listen.adress = 1\n").unwrap();
+    has(&look(), "fail config:");
+    assert_eq!(keyward(&address, "", &["doctor", "-no-such-flag"]).0, 3);
+}
+
+#[test]
+fn a_disk_that_fills_is_a_warning_first() {
+    let Some(disk) = Disk::of_mib(512) else { return };
+    let server = Server::on_disk(&disk);
+    let root = server.initialise();
+    has(&doctor(&server.address, &root, &[]), "warn disk:");
+    disk.fill_at_once();
+    let is_full = || doctor(&server.address, &root, &[]).contains("fail disk:").then_some(());
+    suite::wait_for("a full disk", keyward_tests::cluster::SETTLE_MAX, is_full);
+}
+
+#[test]
+fn version_and_status_name_the_formats_without_a_token() {
+    let server = Server::dev();
+    let words = |arguments| keyward(&server.address, "", arguments).1.split_whitespace().collect::<Vec<_>>().join(" ");
+    has(&words(&["version"]), &format!("formats 1 to {FORMAT}"));
+    has(&words(&["status"]), &format!("Data Format In Use {FORMAT} Data Formats Known 1 to {FORMAT}"));
+}
+
+#[test]
+fn the_documented_cargo_install_has_the_sqlite_flags_of_the_repository() {
+    let flags = |file: &str| -> Vec<String> {
+        let text = suite::read(suite::root().join(file));
+        let words = text.split_once("LIBSQLITE3_FLAGS").unwrap().1.split([' ', '\n', '"']);
+        words
+            .filter(|word| word.len() > 2 && (word.starts_with("-D") || word.starts_with("-U")))
+            .map(str::to_owned)
+            .collect()
+    };
+    assert_eq!(flags("docs/operate/install.md"), flags(".cargo/config.toml"));
+}
+
+#[track_caller]
+fn has(text: &str, wanted: &str) {
+    assert!(text.contains(wanted), "`{wanted}` is not in:\n{text}");
+}
+
+fn keyward(address: &str, token: &str, arguments: &[&str]) -> (i32, String) {
+    let variables = [("KEYWARD_ADDR", address), ("KEYWARD_TOKEN", token)];
+    let done = Command::new(binary()).args(arguments).env_clear().envs(variables).output().unwrap();
+    (done.status.code().unwrap(), String::from_utf8(done.stdout).unwrap())
+}
+
+/// The findings, each as a line `status check node: what`. Asserts what holds for every report.
+fn doctor(address: &str, token: &str, flags: &[&str]) -> String {
+    let (code, output) = keyward(address, token, &[&["doctor", "-format=json"], flags].concat());
+    assert!(token.is_empty() || !output.contains(token));
+    let report: Value = serde_json::from_str(&output).unwrap();
+    assert_eq!(report["status"], ["ok", "warn", "fail"][code as usize]);
+    let line = |finding: &Value| {
+        let text = |name: &str| finding[name].as_str().unwrap_or_default();
+        if matches!(text("status"), "warn" | "fail") {
+            assert!(code > 0 && !text("why").is_empty() && finding["fix"][0].is_string(), "{finding}");
+            assert!(suite::root().join(text("see")).exists(), "{finding}");
+        }
+        format!("{}: {}\n", ["status", "check", "node"].map(text).join(" ").trim_end(), text("what"))
+    };
+    report["findings"].as_array().unwrap().iter().map(line).collect()
+}

@@ -1,0 +1,110 @@
+//! Data folders that earlier versions wrote open whole. `tests/formats/write.py` makes one of each format.
+
+use std::path::Path;
+use std::process::Command;
+
+use keyward_tests::prerequisite;
+use keyward_tests::server::{Server, binary};
+use keyward_tests::suite;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// Members whose values are of the request or of the moment, count what is done, or tell the version that answers.
+const PASSING: [&str; 6] = ["request_id", "ttl", "warnings", "encryptions", "num_uses", "running_plugin_version"];
+
+/// Fails unless all that `before` says is in `now`, which may say more.
+fn assert_kept(before: &Value, now: &Value, at: &str) {
+    match (before, now) {
+        (Value::Object(before), Value::Object(now)) => {
+            for (name, value) in before.iter().filter(|(name, _)| !PASSING.contains(&name.as_str())) {
+                let Some(kept) = now.get(name) else { panic!("{at}: `{name}` is gone") };
+                assert_kept(value, kept, &format!("{at} {name}"));
+            }
+        }
+        _ => assert_eq!(before, now, "{at}"),
+    }
+}
+
+/// Asks what the folder's first server was asked.
+fn compare(server: &Server, answers: &[Value]) {
+    for asked in answers {
+        let text = |name: &str| asked[name].as_str().unwrap();
+        let mut client = server.client().with_token(text("token"));
+        let answer = client.call(text("method"), text("path"), None);
+        let now: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        assert_eq!(u64::from(answer.status), asked["status"], "{}: {now}", text("path"));
+        assert_kept(&serde_json::from_str(text("answer")).unwrap(), &now, text("path"));
+    }
+}
+
+/// A data folder of this format, and what its server answered.
+fn unpack(format: &Path) -> (TempDir, Value) {
+    let folder = tempfile::tempdir().unwrap();
+    let unpacked =
+        Command::new("tar").arg("-xzf").arg(format.join("data.tar.gz")).arg("-C").arg(folder.path()).status();
+    assert!(unpacked.unwrap().success(), "tar");
+    (folder, serde_json::from_str(&suite::read(format.join("answers.json"))).unwrap())
+}
+
+fn opens_whole(format: &Path) {
+    let (folder, known) = unpack(format);
+    let data = folder.path().join("data");
+    // What is wrapped opens once; it is the last one.
+    let (wrapped, reads) = known["answers"].as_array().unwrap().split_last().unwrap();
+
+    for start in 1..=2 {
+        let mut server = Server::durable(&data);
+        compare(&server, reads);
+        let mut root = server.client().with_token(known["root_token"].as_str().unwrap());
+        let written = root.post("deep/er/data/new", &json!({"data": {"start": start}}));
+        assert_eq!(written.json()["data"]["version"], json!(start), "it takes writes");
+        if start == 2 {
+            compare(&server, std::slice::from_ref(wrapped));
+        }
+        assert!(server.stop().success());
+    }
+    let verified = Command::new(binary()).args(["audit", "verify"]).arg(data.join("audit")).output().unwrap();
+    assert!(verified.status.success(), "keyward audit verify: {}", String::from_utf8_lossy(&verified.stderr));
+}
+
+#[test]
+fn what_earlier_versions_stored_opens_whole() {
+    let formats = suite::root().join("tests/formats");
+    let mut folders: Vec<_> = std::fs::read_dir(formats).unwrap().map(|entry| entry.unwrap().path()).collect();
+    folders.retain(|path| path.is_dir());
+    assert!(!folders.is_empty());
+    folders.iter().for_each(|folder| opens_whole(folder));
+}
+
+#[test]
+fn a_release_of_format_1_reopens_data_that_this_one_wrote_to() {
+    alternate_with_older_release(1);
+}
+
+#[test]
+fn a_release_of_format_5_reopens_data_that_this_one_wrote_to() {
+    alternate_with_older_release(5);
+}
+
+/// This release and the older release of `format` take turns on one data directory.
+fn alternate_with_older_release(format: u32) {
+    let Some(older) = prerequisite::older_release(format) else { return };
+    let (folder, known) = unpack(&suite::data(&format!("formats/{format}")));
+    let data = folder.path().join("data");
+    let reads = known["answers"].as_array().unwrap().split_last().unwrap().1;
+    let root = known["root_token"].as_str().unwrap();
+    for version in 1..=6 {
+        let mut server = if version % 2 == 0 { Server::of_release(&older, &data) } else { Server::durable(&data) };
+        compare(&server, reads);
+        let mut client = server.client().with_token(root);
+        let written = client.post("deep/er/data/new", &json!({"data": {"version": version}})).expect(200).json();
+        assert_eq!(written["data"]["version"], version);
+        client.post("auth/token/create", &json!({"policies": ["default"]})).expect(200);
+        // Gone again, since the answers that are compared list them.
+        for (path, body) in [("policies/acl/new", json!({"policy": "# none"})), ("mounts/new", json!({"type": "kv"}))] {
+            client.put(&format!("sys/{path}"), &body).expect(204);
+            client.delete(&format!("sys/{path}")).expect(204);
+        }
+        assert!(server.stop().success());
+    }
+}

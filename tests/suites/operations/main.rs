@@ -1,0 +1,16 @@
+//! Operating a server: seals, backups, the audit log, metrics, full disks and older data formats.
+
+#![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+#![expect(clippy::print_stderr, reason = "tests print their measurements")]
+
+mod audit_heads;
+mod audit_use;
+mod backup;
+mod doctor;
+mod formats;
+mod full_audit;
+mod full_disk;
+mod metrics;
+mod rekey;
+mod scheduled_backups;
+mod seals;

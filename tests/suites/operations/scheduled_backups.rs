@@ -1,0 +1,307 @@
+//! Backups in folders and in a real S3 store: by hand, by schedule, under faults; and rehearsals.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use keyward_model::{Id, Timestamp};
+use keyward_server::destination::Name;
+use keyward_tests::client::Client;
+use keyward_tests::cluster::Cluster;
+use keyward_tests::disk::Disk;
+use keyward_tests::minio::{KEY_ID, Minio, SECRET};
+use keyward_tests::server::{Server, binary};
+use keyward_tests::suite;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const WAIT_MAX: Duration = Duration::from_secs(90);
+/// Time in which a schedule that is due would have acted.
+const TWO_TURNS: Duration = Duration::from_millis(2200);
+
+#[test]
+fn retention_spares_other_files_and_a_vanished_folder_is_an_alarm() {
+    let place = tempfile::tempdir().unwrap();
+    let (folder, unmounted) = (place.path().join("backups"), place.path().join("unmounted"));
+    let settings = format!("destination = {folder:?}\ninterval_s = 1\nkeep = 2");
+    let mut node = Node::start(&settings).initialised();
+    node.wait(|status| status["overdue"] == true && fails(status, "the folder does not exist"));
+    let shown = node.ok(&["status"]);
+    assert!(shown.contains("OVERDUE") && shown.contains("mount its volume") && !folder.exists(), "{shown}");
+    assert!(node.metric("backup_failed_attempts") >= 1.0 && node.metric("backup_overdue") == 1.0);
+
+    let own = Id::from_uuid(node.server.seal_status()["cluster_id"].as_str().unwrap()).unwrap();
+    let name = |cluster, scheduled| Name::new(Timestamp(0), cluster, scheduled).to_string();
+    let (old, foreign) = (name(own, true), name(Id([1; 16]), true));
+    let spared = BTreeSet::from([name(own, false), format!("{old}.keep"), format!("{foreign}.partial"), foreign]);
+    fs::create_dir(&unmounted).unwrap();
+    spared
+        .iter()
+        .chain([&format!("{old}.partial"), &old])
+        .for_each(|file| fs::write(unmounted.join(file), "x").unwrap());
+    fs::rename(&unmounted, &folder).unwrap();
+    node.wait(|status| {
+        let files = files(&folder);
+        status["failure"].is_null() && !files.iter().any(|file| file.contains("1970") && !spared.contains(file))
+    });
+    node.wait(|_| files(&folder).len() == spared.len() + 2);
+    node.server.kill();
+    let before = files(&folder);
+    assert!(before.is_superset(&spared), "{before:?}");
+
+    // A restored copy with the same settings does nothing until it is resumed, and never removes the original's backups.
+    let mut copy = Node::start(&settings);
+    let restore = ["operator", "restore", "-key-file", &node.key_file(), folder.to_str().unwrap()];
+    let refusal = copy.refused(&restore);
+    assert!(refusal.contains("backups of several clusters"), "{refusal}");
+    let newest = refusal.lines().find(|line| line.contains(&own.to_uuid())).unwrap().trim();
+    copy.ok(&[&restore[..4], &[newest]].concat());
+    copy.root.clone_from(&node.root);
+    suite::rest(TWO_TURNS);
+    assert_eq!(files(&folder), before);
+    copy.ok(&["operator", "resume"]);
+    copy.wait(|status| status["last_backup"].is_object());
+    assert!(files(&folder).is_superset(&before) && files(&folder) != before);
+}
+
+#[test]
+fn a_full_destination_keeps_the_old_backup() {
+    let Some(disk) = Disk::of_mib(4) else { return };
+    let node = Node::start(&format!("destination = {:?}\ninterval_s = 1\nkeep = 1", disk.seen())).initialised();
+    node.wait(|status| status["last_backup"].is_object());
+    node.fill(5);
+    node.wait(|status| fails(status, "No space left") && files(&disk.seen()).len() == 1);
+    node.ok(&["operator", "rehearse", "-key-file", &node.key_file()]);
+    disk.clear(32);
+    node.wait(|status| status["failure"].is_null());
+}
+
+#[test]
+fn a_cluster_makes_one_backup_in_a_period_whoever_leads() {
+    let mut cluster = Cluster::start(3);
+    let status = |cluster: &Cluster, node| cluster.ask(node, "sys/backups/status").unwrap_or_default()["data"].take();
+    let leader = cluster.await_leader(&cluster.awake()).0;
+    let follower = cluster.others(&[leader])[0];
+    let mut command = Command::new(binary());
+    command.env("KEYWARD_ADDR", &cluster.nodes[follower].address).env("KEYWARD_TOKEN", &cluster.root);
+    assert!(command.args(["operator", "backup", "-"]).output().unwrap().status.success());
+    cluster.wait("a follower's backup is noted", || status(&cluster, leader)["last_backup"]["bytes"].as_u64());
+
+    let folder = tempfile::tempdir().unwrap();
+    let settings: toml::Table =
+        format!("[backup]\ndestination = {:?}\ninterval_s = 604800", folder.path()).parse().unwrap();
+    for node in 0..3 {
+        cluster.nodes[node].configure(|table| table.extend(settings.clone()));
+        cluster.stop(node);
+        cluster.restart(node);
+    }
+    cluster.wait("the first backup", || status(&cluster, 0)["last_backup"]["location"].as_str().map(drop));
+    cluster.kill(cluster.await_leader(&cluster.awake()).0);
+    let leader = cluster.await_leader(&cluster.awake()).0;
+    suite::rest(TWO_TURNS);
+    assert_eq!(files(folder.path()).len(), 1);
+    assert!(status(&cluster, leader)["schedule"].is_object());
+}
+
+#[test]
+fn a_backup_that_was_stored_but_not_noted_is_not_made_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut node = Node::start("").initialised();
+    let manual = node.ok(&["operator", "backup", "-field=backup", folder.path().to_str().unwrap()]);
+    let manual = &manual[..manual.find(".snap").unwrap() + 5];
+    fs::rename(manual, manual.replace("-manual", "")).unwrap();
+    suite::rest(Duration::from_secs(1)); // a new backup would have another name
+    node.restart(&format!("destination = {:?}\ninterval_s = 604800", folder.path()));
+    node.wait(|status| status["schedule"]["next"].as_str().unwrap().ends_with("T00:00:00Z"));
+    assert_eq!(files(folder.path()).len(), 1);
+}
+
+#[test]
+fn a_rehearsal_leaves_its_result() {
+    let (node, other) = (Node::start("").initialised(), Node::start("").initialised());
+    let folder = tempfile::tempdir().unwrap();
+    let (place, key) = (folder.path().to_str().unwrap(), node.key_file());
+    let rehearse = ["operator", "rehearse", "-key-file", &key, place];
+    assert!(node.refused(&rehearse[..4]).contains("no backup schedule"));
+    assert!(node.refused(&rehearse).contains("has no backup"));
+    node.fill(1);
+    node.ok(&["operator", "backup", place]);
+    let file = folder.path().join(files(folder.path()).first().unwrap());
+    node.wait(|status| status["last_backup"]["bytes"] == file.metadata().unwrap().len());
+    assert!(node.refused(&["operator", "rehearse", place]).contains("no key is at hand"));
+    assert!(other.ok(&[&rehearse[..4], &[file.to_str().unwrap()]].concat()).contains("is not recorded"));
+    assert!(node.status()["last_rehearsal"].is_null() && other.status()["last_rehearsal"].is_null());
+
+    assert!(node.refused(&["operator", "rehearse", "-key-file", &other.key_file(), place]).contains("does not open"));
+    assert_eq!(node.metric("rehearsal_failed"), 1.0);
+    other.ok(&["operator", "backup", place]);
+    assert!(node.ok(&rehearse).contains("The signed sums match"));
+    assert!(node.ok(&["status"]).contains(" entries in ") && node.metric("rehearsal_failed") == 0.0);
+
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[500_000] ^= 1;
+    fs::write(&file, bytes).unwrap();
+    assert!(node.refused(&rehearse).contains("damaged"));
+    assert!(node.ok(&["status"]).contains("FAILED: the backup is damaged"));
+    assert_eq!(files(node.folder.path()), ["data", "keyward.toml"].map(String::from).into(), "no copy is left");
+    node.client().without_token().post("sys/backups/rehearsal", &json!({})).expect(403);
+    node.client().post("sys/backups/rehearsal", &json!({"cluster_id": Id::ZERO.to_uuid()})).expect(400);
+}
+
+#[test]
+fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
+    let Some(minio) = Minio::start() else { return };
+    let (mut node, mut copy) = (Node::start("").initialised(), Node::start(""));
+    let backup = ["operator", "backup", "s3://backups/a b+c"];
+    node.variables = vec![("AWS_ENDPOINT_URL", minio.endpoint.clone())];
+    assert!(node.refused(&backup).contains("there are no credentials"));
+    node.variables.extend([("AWS_ACCESS_KEY_ID", KEY_ID.into()), ("AWS_SECRET_ACCESS_KEY", "wrong".into())]);
+    assert!(node.refused(&backup).contains("403 SignatureDoesNotMatch: check the credentials"));
+    node.variables.push(("AWS_SECRET_ACCESS_KEY", SECRET.into()));
+    assert!(node.refused(&["operator", "backup", "s3://missing"]).contains("create the bucket"));
+
+    node.fill(10);
+    minio.cut_after(1 << 20);
+    assert!(node.refused(&backup).contains("closed the connection"));
+    assert_eq!((files(&minio.objects("")).len(), minio.open_uploads()), (0, 0));
+    // Only the second part is cut, and its retry passes.
+    minio.cut_after(9 << 20);
+    node.ok(&backup);
+
+    (copy.variables, copy.root) = (node.variables.clone(), node.root.clone());
+    assert!(copy.refused(&["operator", "restore", "s3://backups/none.snap"]).contains("does not exist"));
+    copy.ok(&["operator", "restore", "-key-file", &node.key_file(), backup[2]]);
+    assert_eq!(
+        copy.client().get("kv/data/19").expect(200).json()["data"],
+        node.client().get("kv/data/19").json()["data"]
+    );
+}
+
+#[test]
+fn the_schedule_outlives_its_s3_store() {
+    let Some(mut minio) = Minio::start() else { return };
+    let key = tempfile::NamedTempFile::new().unwrap();
+    fs::write(
+        &key,
+        format!("\u{feff}[default]\r\naws_access_key_id = {KEY_ID}\r\naws_secret_access_key = {SECRET}\r\n"),
+    )
+    .unwrap();
+    let access = format!("s3_endpoint = {:?}\ns3_credentials_file = {:?}", minio.endpoint, key.path());
+    let node =
+        Node::start(&format!("destination = \"s3://backups/prod\"\ninterval_s = 1\nkeep = 1\n{access}")).initialised();
+    node.wait(|status| status["last_backup"].is_object());
+
+    minio.cut_after(3000);
+    node.wait(|status| fails(status, "cannot store"));
+    let before = files(&minio.objects("prod"));
+    node.ok(&["operator", "rehearse", "-config", node.config().to_str().unwrap()]);
+    minio.kill();
+    minio.cut_after(u64::MAX);
+    let attempts = node.metric("backup_failed_attempts");
+    node.wait(|status| status["failure"]["attempts"].as_f64() > Some(attempts));
+    assert_eq!(files(&minio.objects("prod")), before);
+
+    minio.restart();
+    node.wait(|status| status["failure"].is_null() && files(&minio.objects("prod")).is_disjoint(&before));
+    let log = node.server.stderr();
+    assert!(log.contains("the backup schedule failed") && !log.contains(SECRET) && !log.contains("X-Amz"), "{log}");
+}
+
+fn files(folder: &Path) -> BTreeSet<String> {
+    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+fn fails(status: &Value, why: &str) -> bool {
+    status["failure"]["error"].as_str().is_some_and(|error| error.contains(why))
+}
+
+/// A single server, and the command line for it. Neither inherits AWS variables from the machine.
+struct Node {
+    server: Server,
+    root: String,
+    variables: Vec<(&'static str, String)>,
+    folder: TempDir,
+}
+
+impl Node {
+    /// With these settings in `[backup]`.
+    fn start(settings: &str) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        Self { server: Self::launch(folder.path(), settings), root: String::new(), variables: Vec::new(), folder }
+    }
+
+    fn restart(&mut self, settings: &str) {
+        self.server.stop();
+        self.server = Self::launch(self.folder.path(), settings);
+    }
+
+    fn launch(folder: &Path, settings: &str) -> Server {
+        let (data, config) = (folder.join("data"), folder.join("keyward.toml"));
+        let listen = "[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"";
+        fs::write(&config, format!("data = {data:?}\n{listen}\n[backup]\n{settings}")).unwrap();
+        Server::launch(Command::new(binary()).env_clear().args(["server", "-config"]).arg(config)).unwrap()
+    }
+
+    fn initialised(mut self) -> Self {
+        self.root = self.server.initialise();
+        self
+    }
+
+    fn config(&self) -> PathBuf {
+        self.folder.path().join("keyward.toml")
+    }
+
+    fn key_file(&self) -> String {
+        self.folder.path().join("data/seal/key").display().to_string()
+    }
+
+    fn client(&self) -> Client {
+        self.server.client().with_token(&self.root)
+    }
+
+    fn fill(&self, mib: usize) {
+        let (mut client, value) = (self.client(), json!({"data": {"k": "x".repeat(512 << 10)}}));
+        client.put("sys/mounts/kv", &json!({"type": "kv-v2"})).expect(204);
+        for number in 0..2 * mib {
+            client.put(&format!("kv/data/{number}"), &value).expect(200);
+        }
+    }
+
+    fn status(&self) -> Value {
+        self.client().get("sys/backups/status").expect(200).json()["data"].take()
+    }
+
+    #[track_caller]
+    fn wait(&self, holds: impl Fn(&Value) -> bool) {
+        assert!(suite::try_wait(WAIT_MAX, || holds(&self.status()).then_some(())).is_some(), "{}", self.status());
+    }
+
+    fn metric(&self, name: &str) -> f64 {
+        let text = self.client().get("sys/metrics?format=prometheus").text();
+        text.lines().find_map(|line| line.strip_prefix(&format!("keyward_{name} "))).unwrap().parse().unwrap()
+    }
+
+    #[track_caller]
+    fn ok(&self, arguments: &[&str]) -> String {
+        self.command(arguments, true)
+    }
+
+    #[track_caller]
+    fn refused(&self, arguments: &[&str]) -> String {
+        self.command(arguments, false)
+    }
+
+    #[track_caller]
+    fn command(&self, arguments: &[&str], succeeds: bool) -> String {
+        let mut command = Command::new(binary());
+        command.args(arguments).env_clear().envs(self.variables.clone()).env("TMPDIR", self.folder.path());
+        command.env("KEYWARD_ADDR", &self.server.address).env("KEYWARD_TOKEN", &self.root);
+        let output = command.stdin(Stdio::null()).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        eprintln!("$ keyward {}\n{text}", arguments.join(" "));
+        assert_eq!(output.status.success(), succeeds);
+        text
+    }
+}
