@@ -6,7 +6,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints and may panic")]
 
-#[path = "../tests/common/mod.rs"]
+#[path = "../tests/raft/common/mod.rs"]
 mod common;
 
 use std::collections::VecDeque;

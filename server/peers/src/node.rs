@@ -350,7 +350,7 @@ impl Cluster {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Records that the node port was closed.
+    /// Counts a connection to the node port that was rejected.
     pub fn note_closed(&self) {
         self.closed.fetch_add(1, Ordering::Relaxed);
     }

@@ -7,12 +7,12 @@ use super::REGISTRY;
 #[test]
 fn endpoints_page_is_up_to_date() {
     let page = page();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/endpoints.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/plugins/endpoints.md");
     if std::env::var_os("KEYWARD_BLESS").is_some() {
         std::fs::write(path, &page).unwrap();
     }
     let stands = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(stands == page, "run this test with KEYWARD_BLESS=1 to regenerate docs/internals/endpoints.md");
+    assert!(stands == page, "run this test with KEYWARD_BLESS=1 to regenerate endpoints.md beside it");
 }
 
 fn page() -> String {
