@@ -51,6 +51,7 @@ pub(crate) mod responder;
 use std::num::NonZero;
 use std::time::Duration;
 
+use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use self::bare::Bare;
@@ -60,7 +61,6 @@ use self::logins::Mount;
 use self::report::{Line, Measured};
 use self::request::{Operation, Requests};
 use self::workload::Workload;
-use crate::client::Client;
 use crate::command::{Session, trim};
 use crate::error::CliError;
 

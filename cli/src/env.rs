@@ -10,7 +10,8 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use keyward_model::Secret;
-use reqwest::Url;
+use keyward_model::text::pasted;
+use keyward_sdk::Setting;
 
 pub(crate) use self::local::LocalServer;
 use crate::error::CliError;
@@ -27,7 +28,7 @@ pub(crate) struct Environment {
     /// The server whose configuration the command was given.
     named: Option<LocalServer>,
     /// What a configuration file says where no variable does, by the name of the variable without its prefix.
-    fallbacks: BTreeMap<&'static str, Found>,
+    fallbacks: BTreeMap<&'static str, Setting>,
 }
 
 /// A token, with the name of where it came from.
@@ -35,15 +36,6 @@ pub(crate) struct Token {
     /// The token itself.
     pub(crate) value: Secret<String>,
     /// `KEYWARD_TOKEN`, `~/.keyward-token`, …
-    pub(crate) origin: String,
-}
-
-/// A setting, with the name of where it came from so that an error can say it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
-    /// The setting itself.
-    pub(crate) value: String,
-    /// `--address`, `KEYWARD_ADDR`, `the default`, …
     pub(crate) origin: String,
 }
 
@@ -81,24 +73,24 @@ impl Environment {
 
     /// The first of `KEYWARD_<name>`, `BAO_<name>`, `VAULT_<name>` that is set and not empty, without what was pasted
     /// with it.
-    pub(crate) fn find(&self, name: &str) -> Option<Found> {
+    pub(crate) fn find(&self, name: &str) -> Option<Setting> {
         let variable = self.program.prefixes().iter().find_map(|prefix| {
             let origin = format!("{prefix}{name}");
             let value = self.variables.get(&origin).map(|value| pasted(value)).filter(|value| !value.is_empty())?;
-            Some(Found { value: value.to_owned(), origin })
+            Some(Setting { value: value.to_owned(), origin })
         });
         variable.or_else(|| self.fallbacks.get(name).cloned())
     }
 
     /// Has [`Environment::find`] find this where no variable is set.
-    pub(crate) fn fall_back(&mut self, name: &'static str, found: Found) {
+    pub(crate) fn fall_back(&mut self, name: &'static str, found: Setting) {
         self.fallbacks.insert(name, found);
     }
 
     /// A flag's value if it was given (named `flag` in errors), else what [`Environment::find`] finds.
-    pub(crate) fn choose(&self, given: Option<&str>, flag: &str, name: &str) -> Option<Found> {
+    pub(crate) fn choose(&self, given: Option<&str>, flag: &str, name: &str) -> Option<Setting> {
         match given {
-            Some(value) => Some(Found { value: pasted(value).to_owned(), origin: flag.to_owned() }),
+            Some(value) => Some(Setting { value: pasted(value).to_owned(), origin: flag.to_owned() }),
             None => self.find(name),
         }
     }
@@ -126,7 +118,7 @@ impl Environment {
     /// # Errors
     /// A file that is there and cannot be read: another token in its place would be another caller.
     pub(crate) fn token(&self) -> Result<Option<Token>, CliError> {
-        if let Some(Found { value, origin }) = self.find("TOKEN") {
+        if let Some(Setting { value, origin }) = self.find("TOKEN") {
             return Ok(Some(Token { value: Secret::new(value), origin }));
         }
         let Some(home) = &self.home else { return Ok(None) };
@@ -182,17 +174,6 @@ const fn is_absent(kind: io::ErrorKind) -> bool {
     // Another user's home, which `HOME` names under `sudo -E`; `/dev/null`, the home of many a service; the folder that Docker
     // makes where a file is to be mounted that is not there.
     matches!(kind, NotFound | PermissionDenied | NotADirectory | IsADirectory)
-}
-
-/// Whether an address is one of this machine's own.
-pub(crate) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
-/// `text` without what comes along when it is copied: blanks, line ends, the byte-order mark of editors on Windows.
-pub(crate) fn pasted(text: &str) -> &str {
-    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}' | '\0'))
 }
 
 /// The text of a file that an editor or a shell wrote, which on Windows may be UTF-16.

@@ -4,13 +4,13 @@ mod args;
 
 mod program;
 
-mod meant;
+mod suggestions;
 
 mod command;
 
-mod client;
+mod dry_run;
 
-mod tls;
+mod headers;
 
 mod rule;
 
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
     let cli = match args::parse(&arguments) {
         Ok(cli) => cli,
         Err(mut refusal) => {
-            meant::explain(&mut refusal, &Cli::command(), &arguments);
+            suggestions::explain(&mut refusal, &Cli::command(), &arguments);
             let code = match (refusal.use_stderr(), arguments.get(1).map(String::as_str)) {
                 (false, _) => 0,
                 (true, Some("audit")) => command::audit::USAGE,

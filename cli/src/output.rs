@@ -5,6 +5,7 @@ mod yaml;
 use std::io::{self, IsTerminal as _, Write};
 
 use comfy_table::{Table, presets};
+use keyward_model::text::printable;
 use serde_json::{Value, json};
 
 use crate::error::CliError;
@@ -320,14 +321,14 @@ pub(crate) fn cell(value: &Value) -> String {
     }
 }
 
-/// `text` without the control characters through which a stored value could steer the reader's terminal.
-pub(crate) fn printable(text: &str) -> String {
-    if !text.contains(|c: char| c.is_control() && c != '\n') {
-        return text.to_owned();
+/// `text` as one word of a shell.
+pub(crate) fn quoted(text: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,%+@=".contains(c);
+    if !text.is_empty() && text.chars().all(plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "'\\''"))
     }
-    text.chars()
-        .map(|c| if c.is_control() && c != '\n' { c.escape_default().to_string() } else { c.to_string() })
-        .collect()
 }
 
 /// The names under which `-field` finds tokens, and `data` for all that is shown.

@@ -22,6 +22,8 @@ pub mod event;
 
 pub mod secret_uri;
 
+pub mod text;
+
 pub use command::{Change, Command, CommandError, Outcome};
 pub use entropy::{Entropy, SeededEntropy};
 pub use event::{Event, EventKind, EventOutcome, Ulid};

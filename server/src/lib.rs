@@ -30,8 +30,6 @@ mod uuid;
 
 pub mod backup;
 
-pub mod import;
-
 pub mod peers;
 
 pub mod core;

@@ -6,15 +6,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use keyward_sdk::tls::{self};
+use keyward_sdk::{Client, Trust};
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::client::Client;
 use crate::error::CliError;
-use crate::tls::{self, Trust};
 
 /// Where to connect to.
 pub(crate) struct Endpoint {

@@ -1,9 +1,9 @@
 //! Grants to read by, made before a run.
 
 use keyward_model::{Secret, SecretUri, secret_uri::Form};
+use keyward_sdk::Client;
 use serde_json::json;
 
-use crate::client::Client;
 use crate::error::CliError;
 
 /// Most uses that a grant can have.

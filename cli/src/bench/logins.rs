@@ -6,10 +6,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use keyward_model::SystemClock;
 use keyward_model::{Clock as _, Secret};
+use keyward_sdk::Client;
 use rcgen::{KeyPair, SigningKey as _};
 use serde_json::{Value, json};
 
-use crate::client::{self, Client};
 use crate::error::CliError;
 
 /// Different JWTs of each subject.
@@ -82,7 +82,7 @@ impl<'a> Mount<'a> {
     pub(crate) fn remove(self) -> Result<(), CliError> {
         let entities = self.entities.iter().map(|id| format!("identity/entity/id/{id}"));
         for path in [format!("sys/auth/{}", self.path)].into_iter().chain(entities) {
-            self.client.send(client::Method::Delete, &path, &[], None)?;
+            self.client.send(keyward_sdk::Method::Delete, &path, &[], None)?;
         }
         Ok(())
     }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use keyward_sdk::{Client, encode_path};
 use serde_json::json;
 
 use super::grants::Grant;
 use super::logins::Mount;
-use crate::client::{Client, encode_path};
 
 /// Digits of a folder's number.
 const FOLDER_DIGITS: usize = 7;
@@ -174,14 +174,14 @@ mod tests {
     use keyward_model::Secret;
 
     use super::*;
-    use crate::client::Target;
-    use crate::env::Found;
-    use crate::tls::Trust;
+    use keyward_sdk::Setting;
+    use keyward_sdk::Target;
+    use keyward_sdk::Trust;
 
     #[test]
     fn a_key_is_set_in_place() {
         let client = Client::new(Target {
-            address: Found { value: "http://127.0.0.1:8200".into(), origin: String::new() },
+            address: Setting { value: "http://127.0.0.1:8200".into(), origin: String::new() },
             trust: Trust::Anyone,
             identity: None,
             token: Some(Secret::new("t".into())),

@@ -4,12 +4,12 @@
 //! still points where the mover believes: of two who move it at the same time, one is refused.
 
 use clap::{Args, Subcommand};
+use keyward_sdk::{Client, Refusal};
 use serde_json::{Value, json};
 
 use super::Session;
 use super::kv::Name;
-use crate::client::Client;
-use crate::error::{CliError, Refusal};
+use crate::error::CliError;
 
 /// What to do with aliases.
 #[derive(Subcommand, Debug)]
@@ -112,7 +112,7 @@ fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
         None => aliases(&fetch(&client, &path)?)[alias].as_u64(),
     };
     let body = json!({"alias": alias, "version": arguments.version, "expected_previous_version": expected});
-    let answer = client.post(&path, &body).map_err(|error| explain_race(error, &name, alias, expected))?;
+    let answer = client.post(&path, &body).map_err(|error| explain_race(error.into(), &name, alias, expected))?;
     session.output.warnings(&answer.body);
     let from = expected.map_or_else(|| "nothing".to_owned(), |version| format!("version {version}"));
     session.output.say(&format!("{alias} of {name}: {from} → version {}", arguments.version))

@@ -1,10 +1,11 @@
 //! `audit list`: where requests are recorded.
 
 use clap::Args;
+use keyward_sdk::{Error, Refusal};
 use serde_json::{Value, json};
 
 use super::Session;
-use crate::error::{CliError, Refusal};
+use crate::error::CliError;
 use crate::output::{Format, cell};
 
 /// How Keyward describes its own trail.
@@ -26,8 +27,8 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
     let client = session.client()?;
     let devices = match client.get("sys/audit", &[]) {
         Ok(answer) => answer.map(|answer| answer.body["data"].clone()),
-        Err(CliError::Refused(Refusal { status: 404 | 405, .. })) => None,
-        Err(other) => return Err(other),
+        Err(Error::Refused(Refusal { status: 404 | 405, .. })) => None,
+        Err(other) => return Err(other.into()),
     };
     let is_own = devices.as_ref().is_none_or(|devices| devices["audit/"]["description"] == OWN);
     let devices = devices.unwrap_or_else(

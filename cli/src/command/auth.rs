@@ -1,11 +1,11 @@
 //! `auth`: the methods by which callers log in.
 
 use clap::{Args, Subcommand};
+use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::login::method::{canonical, offered};
 use super::{Session, mount};
-use crate::client::{Client, Method};
 use crate::error::CliError;
 use crate::input;
 use crate::output::{cell, duration};

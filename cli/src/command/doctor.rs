@@ -63,7 +63,7 @@ fn examine(session: &mut Session, arguments: &Arguments) -> Result<u8, CliError>
         session.global.timeout.get_or_insert_with(|| TIMEOUT.into());
     }
     let address = session.address();
-    let local = session.env.local_server_at(&crate::client::parse_address(&address)?);
+    let local = session.env.local_server_at(&keyward_sdk::parse_address(&address)?);
     let survey = match session.client() {
         Ok(client) => Survey::take(&client.plain()),
         // A missing CA file may be the very fault: the other files can still be checked.

@@ -1,10 +1,10 @@
 //! `read`, `write`, `list`, `delete`, `unwrap`: any path of the API, for what has no command of its own.
 
 use keyward_model::Secret;
+use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
 use super::{Session, trim};
-use crate::client::Method;
 use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
@@ -116,7 +116,7 @@ pub(crate) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 ///
 /// # Errors
 /// Refused, or nothing there.
-pub(crate) fn keys(session: &mut Session, client: &crate::client::Client, path: &str) -> Result<(), CliError> {
+pub(crate) fn keys(session: &mut Session, client: &keyward_sdk::Client, path: &str) -> Result<(), CliError> {
     let answer = client.send(Method::List, path, &[], None)?;
     let body = answer.map_or(Value::Null, |answer| answer.body);
     if session.output.wrapped(&body)? {

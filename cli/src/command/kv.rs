@@ -1,7 +1,5 @@
 //! `kv`: secrets by mount and path, whichever version of the engine the mount has.
 
-pub(super) mod place;
-
 mod value;
 
 mod versions;
@@ -13,9 +11,9 @@ mod copy;
 mod search;
 
 use clap::{Args, Subcommand};
+use keyward_sdk::kv::{Engine, SecretPath, locate};
 use serde_json::json;
 
-use self::place::{Engine, Place, locate};
 use super::{Session, generic};
 use crate::error::CliError;
 
@@ -106,7 +104,7 @@ impl Name {
     ///
     /// # Errors
     /// As [`locate`], and a mount without a secret's name: `secret/$UNSET` in a script.
-    pub(crate) fn locate(&self, client: &crate::client::Client) -> Result<Place, CliError> {
+    pub(crate) fn locate(&self, client: &keyward_sdk::Client) -> Result<SecretPath, CliError> {
         let place = locate(client, self.mount.as_deref(), &self.path)?;
         if place.is_mount() {
             let mount = place.name();

@@ -1,10 +1,11 @@
 //! `lease`: how long a secret lasts that a server made for one caller.
 
 use clap::{Args, Subcommand};
+use keyward_sdk::{Error, Refusal};
 use serde_json::{Value, json};
 
 use super::{Session, trim};
-use crate::error::{CliError, Refusal};
+use crate::error::CliError;
 
 /// What to do with leases.
 #[derive(Subcommand, Debug)]
@@ -95,10 +96,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 fn put(session: &Session, path: &str, body: &Value) -> Result<Value, CliError> {
     match session.client()?.put(path, body) {
         Ok(answer) => Ok(answer.body),
-        Err(CliError::Refused(Refusal { status: 404, .. })) => Err(CliError::Absent(
+        Err(Error::Refused(Refusal { status: 404, .. })) => Err(CliError::Absent(
             "this server has no leases: what is kept in it lasts until somebody deletes it".into(),
             Some("a token's time: `keyward token lookup`, `renew`, `revoke`".into()),
         )),
-        Err(other) => Err(other),
+        Err(other) => Err(other.into()),
     }
 }

@@ -9,10 +9,10 @@ mod browser;
 mod refused;
 
 use keyward_model::Secret;
+use keyward_model::text::pasted;
 use serde_json::{Value, json};
 
 use super::Session;
-use crate::env::pasted;
 use crate::error::CliError;
 use crate::input;
 
@@ -98,7 +98,10 @@ fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> 
         _ => return Err(CliError::Usage("give the token alone, or nothing and it is asked for".into())),
     };
     let client = session.client_with(Some(Secret::new(token.clone())))?.plain();
-    let body = client.get("auth/token/lookup-self", &[]).map_err(dead)?.map_or(Value::Null, |answer| answer.body);
+    let body = client
+        .get("auth/token/lookup-self", &[])
+        .map_err(|error| dead(error.into()))?
+        .map_or(Value::Null, |answer| answer.body);
     let data = &body["data"];
     if data["policies"].is_null() {
         return Err(CliError::Unexpected("the server knows nothing about the token".into()));
@@ -118,7 +121,7 @@ fn by_method(session: &mut Session, method: String, arguments: &Arguments) -> Re
     let client = session.client_with(None)?;
     let answer = match attempt.method.as_str() {
         "oidc" => browser::log_in(session, &client, &attempt),
-        _ => client.put(&attempt.path, &attempt.body).map(|answer| answer.body),
+        _ => client.put(&attempt.path, &attempt.body).map(|answer| answer.body).map_err(CliError::from),
     };
     answer.map_err(|error| refused::explain(&client.plain(), &attempt, error))
 }

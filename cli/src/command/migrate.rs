@@ -6,10 +6,11 @@ mod open;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use keyward_sdk::Client;
+use keyward_sdk::time::pause;
 use serde_json::{Value, json};
 
 use super::{Session, trim};
-use crate::client::{Client, pause};
 use crate::error::CliError;
 use crate::input;
 use crate::output::{cell, duration};

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use keyward_sdk::time::pause;
+use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
 use super::Session;
-use crate::client::{Client, pause};
 use crate::error::CliError;
 use crate::input;
 use crate::output::cell;
@@ -36,8 +37,8 @@ fn found(client: &Client, table: &str, path: &str) -> Result<Option<String>, Cli
     let name = format!("{path}/");
     let body = match client.get(table, &[]) {
         Ok(Some(answer)) => answer.body,
-        Ok(None) | Err(CliError::Refused(_)) => return Ok(Some(name)),
-        Err(error) => return Err(error),
+        Ok(None) | Err(Error::Refused(_)) => return Ok(Some(name)),
+        Err(error) => return Err(error.into()),
     };
     let words = |mount: &Value| {
         let version = mount["options"]["version"].as_str();
@@ -59,8 +60,8 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
         let body = match client.get(&status, &[]) {
             Ok(Some(answer)) => answer.body,
             // Whoever may move a mount need not be allowed to see how that goes.
-            Ok(None) | Err(CliError::Refused(_)) => break,
-            Err(error) => return Err(error),
+            Ok(None) | Err(Error::Refused(_)) => break,
+            Err(error) => return Err(error.into()),
         };
         match body["data"]["migration_info"]["status"].as_str() {
             Some("success") => return session.output.say(&format!("moved {from}/ to {to}/")),

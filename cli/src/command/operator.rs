@@ -27,10 +27,11 @@ mod rehearse;
 mod destination;
 
 use clap::Subcommand;
+use keyward_sdk::{Error, Refusal};
 use serde_json::{Value, json};
 
 use super::Session;
-use crate::error::{CliError, Refusal};
+use crate::error::CliError;
 use crate::output::cell;
 
 /// What to do with the server.
@@ -116,7 +117,7 @@ fn rotate(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?;
     match client.post("sys/rotate/keyring", &json!({})) {
         // Vault, and older servers, know the short name only.
-        Err(CliError::Refused(Refusal { status: 404 | 405, .. })) => client.post("sys/rotate", &json!({})),
+        Err(Error::Refused(Refusal { status: 404 | 405, .. })) => client.post("sys/rotate", &json!({})),
         other => other,
     }?;
     key_status(session)

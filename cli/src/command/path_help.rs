@@ -1,7 +1,9 @@
 //! `path-help`: what a server says about its own paths.
 
+use keyward_sdk::{Error, Refusal};
+
 use super::{Session, trim};
-use crate::error::{CliError, Refusal};
+use crate::error::CliError;
 use crate::output::Format;
 
 /// Which path.
@@ -18,8 +20,8 @@ pub(crate) struct Arguments {
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let answer = match session.client()?.get(path, &[("help", "1")]) {
-        Err(CliError::Refused(refusal)) if !is_about_help(&refusal) => return Err(CliError::Refused(refusal)),
-        Err(CliError::Refused(_)) => None,
+        Err(Error::Refused(refusal)) if !is_about_help(&refusal) => return Err(CliError::Refused(refusal)),
+        Err(Error::Refused(_)) => None,
         other => other?,
     };
     // A server that does not know the question answers what is at the path, and nobody asked for that.

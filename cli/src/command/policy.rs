@@ -1,10 +1,10 @@
 //! `policy`: the texts that say what a token may do.
 
 use clap::{Args, Subcommand};
+use keyward_sdk::Method;
 use serde_json::{Value, json};
 
 use super::Session;
-use crate::client::Method;
 use crate::error::CliError;
 use crate::input;
 

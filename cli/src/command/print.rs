@@ -1,11 +1,11 @@
 //! `print`: what the commands work with.
 
 use clap::Subcommand;
+use keyward_sdk::Trust;
 
 use super::Session;
 use crate::error::CliError;
 use crate::input;
-use crate::tls::Trust;
 
 /// What to print.
 #[derive(Subcommand, Debug)]

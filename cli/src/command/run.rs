@@ -1,33 +1,19 @@
 //! `run`: starts a program with secrets in its environment or in files.
-//!
-//! Reading order: `mapping` (which secrets), `values` (reads them), `files`, `changes` (notices new versions), `supervisor`.
-
-mod changes;
-mod files;
-mod mapping;
-mod supervisor;
-mod values;
 
 use std::io;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Command;
-use std::sync::mpsc;
 use std::time::Duration;
 
 use clap::Args;
+use keyward_agent::run::{Exit, Mapping, Options, Reporter, without_overridden};
 use rustix::process::Signal;
 
-use self::mapping::Mapping;
-use self::values::Values;
 use super::Session;
-use crate::error::CliError;
+use crate::error::{CliError, explain};
 use crate::input;
 
 /// The mapping file that is read if no mapping is given.
 const DEFAULT_FILE: &str = "keyward.env";
-/// The token may open more than the mapped secrets, so the program does not inherit it.
-pub(super) const TOKEN_VARIABLES: [&str; 3] = ["KEYWARD_TOKEN", "BAO_TOKEN", "VAULT_TOKEN"];
 
 /// The program and its secrets.
 #[derive(Args, Debug)]
@@ -64,25 +50,35 @@ pub(crate) struct Arguments {
 /// A mapping or a secret cannot be read, and the program is not started; or the program's own exit code.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let mappings = arguments.mappings()?;
-    let has_files = mappings.iter().any(|mapping| mapping.in_file);
+    let has_files = mappings.iter().any(Mapping::is_file);
     if arguments.signal.is_some() && !has_files {
         return Err(CliError::Usage(
             "-signal needs a `file:` mapping: the environment of a running program cannot be changed".into(),
         ));
     }
     let client = session.client()?.plain();
-    let values = Values::read(&client, &mappings)?;
-    if !arguments.watch && !has_files {
-        // Nothing is left to do for this process, so the program replaces it.
-        return Err(arguments.not_started(session, &arguments.program(&values).exec()));
+    let options = Options {
+        program: arguments.command[0].clone(),
+        arguments: arguments.command[1..].to_vec(),
+        watch: arguments.watch,
+        signal: arguments.signal,
+        kill_after: arguments.kill_after,
+        keep_token: arguments.keep_token,
+    };
+    match keyward_agent::run::run(client, mappings, &options, session)? {
+        Exit::Code(code) => Err(CliError::Quiet(code)),
+        Exit::NotStarted(error) => Err(arguments.not_started(session, &error)),
     }
-    let (sender, events) = mpsc::sync_channel(supervisor::EVENTS_MAX);
-    supervisor::catch_signals(sender.clone())
-        .map_err(|error| CliError::Local(format!("cannot handle signals: {error}")))?;
-    if arguments.watch {
-        changes::watch(client, mappings, sender);
+}
+
+impl Reporter for Session {
+    fn report(&mut self, text: &str) {
+        self.output.hint(&format!("keyward: {text}"));
     }
-    supervisor::run(session, arguments, values, &events)
+
+    fn describe(&self, error: &keyward_sdk::Error) -> String {
+        explain(error).trim_start_matches("error: ").lines().next().unwrap_or_default().to_owned()
+    }
 }
 
 impl Arguments {
@@ -101,16 +97,7 @@ impl Arguments {
                 "no secret is named: give -env 'NAME=mount/path#key', or write such lines into `{DEFAULT_FILE}`"
             )));
         }
-        Ok(mapping::without_overridden(mappings))
-    }
-
-    fn program(&self, values: &Values) -> Command {
-        let mut program = Command::new(&self.command[0]);
-        for name in TOKEN_VARIABLES.iter().filter(|_| !self.keep_token) {
-            program.env_remove(name);
-        }
-        program.args(&self.command[1..]).envs(values.variables.iter().map(|(name, value)| (name, value.as_str())));
-        program
+        Ok(without_overridden(mappings))
     }
 
     /// Reports a program that does not start, with the exit codes of a shell.

@@ -2,12 +2,15 @@
 //! version, whose signs mean something to a shell.
 
 use clap::Args;
+use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, escape};
+use keyward_model::text::printable;
+use keyward_sdk::Client;
 
 use super::trim;
-use crate::client::{Client, quoted};
 use crate::error::CliError;
+use crate::output::quoted;
 
 /// What secrets of this server's own KV mounts begin with.
 const OWN: &str = "keyward+kv2://";
@@ -35,7 +38,7 @@ impl Parts {
     /// # Errors
     /// It is none, or name and flags say different things.
     pub(crate) fn uri(&self, name: &str) -> Result<SecretUri, CliError> {
-        let (text, shown) = (self.spelt_out(name)?, crate::output::printable(name));
+        let (text, shown) = (self.spelt_out(name)?, printable(name));
         let read = |text: &str| {
             SecretUri::parse(text, Form::Secret).map_err(|error| CliError::Usage(format!("`{shown}`: {error}")))
         };
@@ -90,11 +93,11 @@ impl Parts {
         let path = trim(name);
         let (mount, path) = mount.map(|mount| (mount, path)).or_else(|| path.split_once('/')).unwrap_or((path, ""));
         if mount.is_empty() || path.is_empty() {
-            let shown = crate::output::printable(name);
+            let shown = printable(name);
             return Err(CliError::Usage(format!("`{shown}` is no secret: name it as `mount/path`")));
         }
         if let Some((path, rest)) = path.split_once(['#', '?']) {
-            let (path, rest) = (crate::output::printable(path), crate::output::printable(rest));
+            let (path, rest) = (printable(path), printable(rest));
             let flags = match rest.split_once('=') {
                 Some((name @ ("version" | "alias"), value)) => format!("-{name}={value}"),
                 _ => format!("-key={rest}"),
@@ -113,8 +116,8 @@ pub(crate) fn placed(client: &Client, name: &str, uri: String) -> String {
     let Some(rest) = uri.strip_prefix(OWN).filter(|_| !name.contains("://")) else { return uri };
     let mount = rest.split('/').next().unwrap_or_default();
     // Who may do nothing there is told so by the request itself.
-    let answer = client.plain().get(&format!("sys/internal/ui/mounts/{mount}"), &[]).ok().flatten();
-    let scheme = answer.and_then(|answer| answer.body["data"]["scheme"].as_str().map(str::to_owned));
+    let answer = client.plain().get(&format!("{MOUNT_LOOKUP}{mount}"), &[]).ok().flatten();
+    let scheme = answer.and_then(|answer| answer.data::<MountInfo>()?.scheme);
     scheme.map_or_else(|| uri.clone(), |scheme| format!("{scheme}://{rest}"))
 }
 
@@ -192,7 +195,7 @@ pub(crate) fn read(uri: &str) -> Option<SecretUri> {
 
 /// What the server calls `uri`, as [`words`] has it; folders and patterns without what all of them begin with.
 pub(crate) fn known(uri: &str) -> String {
-    read(uri).map_or_else(|| crate::output::printable(uri.strip_prefix(OWN).unwrap_or(uri)), |uri| words(&uri))
+    read(uri).map_or_else(|| printable(uri.strip_prefix(OWN).unwrap_or(uri)), |uri| words(&uri))
 }
 
 /// A key without the escapes of a URI.

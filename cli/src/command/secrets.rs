@@ -3,13 +3,14 @@
 mod store;
 
 use clap::{Args, Subcommand};
+use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::{Session, mount, trim};
-use crate::client::{Client, Method, quoted};
 use crate::error::CliError;
 use crate::input;
 use crate::output::cell;
+use crate::output::quoted;
 
 /// Members of a JSON object.
 type Members = Map<String, Value>;

@@ -17,6 +17,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Clock as _, Secret};
 use keyward_model::{OsEntropy, SystemClock};
+use keyward_sdk::{Client, Setting, Target, Trust};
 use keyward_server::boot::{self, Dev, Running};
 use keyward_server::config::{self, Config, Durability, SealKind, Tls};
 use keyward_server::core::audit_stream::STDOUT;
@@ -27,11 +28,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use zeroize::Zeroizing;
 
 use self::dev_secrets::DevSecrets;
-use crate::client::{Client, Target};
-use crate::env::{Environment, Found, LocalServer};
+use crate::env::{Environment, LocalServer};
 use crate::error::CliError;
 use crate::input;
-use crate::tls::Trust;
 
 /// Start a server. Without anything else: durable, in ./keyward-data, with TLS and a key file that unseals it
 #[derive(Debug, clap::Args)]
@@ -196,15 +195,15 @@ fn dev_config(address: SocketAddr, memory: &Path) -> Config {
 /// A client of this process's development server, with its root token.
 fn dev_client(running: &Running) -> Result<Client, CliError> {
     let address = LocalServer::of(&running.app.config).address;
-    Client::new(Target {
-        address: Found { value: address, origin: "the server itself".into() },
+    Ok(Client::new(Target {
+        address: Setting { value: address, origin: "the server itself".into() },
         trust: Trust::Anyone,
         identity: None,
         token: running.root_token.as_ref().map(|token| Secret::new(token.expose().clone())),
         namespace: None,
         wrap_ttl: None,
         timeout: Duration::from_secs(30),
-    })
+    })?)
 }
 
 /// Says so if `-seal` names another seal than the installation has: it counts for new installations only. The server starts all

@@ -5,16 +5,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use keyward_model::Secret;
+use keyward_sdk::{Authority, Client, Identity, Options, Setting, Target, Trust, parse_address};
 use keyward_wire::duration;
 
 use crate::args::Global;
-use crate::client::{Client, Extras, Form, Instead, Target, parse_address};
-use crate::env::{DEFAULT_ADDRESS, Environment, Found, Token};
-use crate::error::{Authority, CliError};
+use crate::dry_run::{DryRun, Form};
+use crate::env::{DEFAULT_ADDRESS, Environment, Token};
+use crate::error::CliError;
+use crate::headers::own_headers;
 use crate::input;
 use crate::output::{Format, Output, Sink};
 use crate::program::Program;
-use crate::tls::{Identity, Trust};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -71,7 +72,7 @@ impl Session {
     }
 
     /// The server's address: from a flag, a variable, a server on this machine, or the default.
-    pub(crate) fn address(&self) -> Found {
+    pub(crate) fn address(&self) -> Setting {
         let Self { env, global, .. } = self;
         let local = || {
             let local = env.local_server().filter(|_| env.program() == Program::Keyward)?;
@@ -79,9 +80,9 @@ impl Session {
                 Some(_) => local.origin(),
                 None => format!("the server last started here ({})", local.origin()),
             };
-            Some(Found { value: local.address, origin })
+            Some(Setting { value: local.address, origin })
         };
-        let default = || Found { value: DEFAULT_ADDRESS.into(), origin: "the default".into() };
+        let default = || Setting { value: DEFAULT_ADDRESS.into(), origin: "the default".into() };
         env.choose(global.address.as_deref(), "--address", "ADDR").or_else(local).unwrap_or_else(default)
     }
 
@@ -114,27 +115,28 @@ impl Session {
             wrap_ttl: value(&global.wrap_ttl, "--wrap-ttl", "WRAP_TTL"),
             timeout: self.timeout()?,
         };
-        let extras = Extras {
-            headers: global.header.clone(),
+        let options = Options {
+            headers: own_headers(&global.header)?,
             proxy: env.find("PROXY_ADDR").or_else(|| env.find("HTTP_PROXY")),
             server_name: env.choose(global.tls_server_name.as_deref(), "--tls-server-name", "TLS_SERVER_NAME"),
             token_origin,
             authority,
-            instead: form.map(|form| Instead { form, changes: global.changes }),
+            interceptor: form
+                .map(|form| DryRun { form, changes: global.changes, headers: global.header.clone() }.interceptor()),
         };
-        Client::with(target, extras)
+        Ok(Client::with(target, options)?)
     }
 
     /// Whose certificates to accept at `address`, and what to say if that was wrong. A server that this user started
     /// here is believed by its own authority, by whatever address it is reached. Where people say an address, another server may
     /// listen by now, so what the machine trusts counts, too.
-    fn trust(&self, address: &Found, is_told: bool) -> Result<(Trust, Authority), CliError> {
+    fn trust(&self, address: &Setting, is_told: bool) -> Result<(Trust, Authority), CliError> {
         let Self { env, global, .. } = self;
         let local = parse_address(address).ok().and_then(|url| env.local_server_at(&url)).unwrap_or_default();
         let origin = local.origin();
         let own = local.ca.filter(|path| path.exists()).map(|path| path.display().to_string());
         let looked = |looked_at: String| Authority { looked_at, to_use: own.clone() };
-        let named = |found: &Found| -> Result<Authority, CliError> {
+        let named = |found: &Setting| -> Result<Authority, CliError> {
             let what = format!("cannot read the authority that {} names,", found.origin);
             let path = Path::new(&found.value);
             fs::metadata(path).map_err(|error| CliError::file(path, &what, &error))?;

@@ -2,12 +2,13 @@
 
 mod backups;
 
+use keyward_api::status::SealStatus;
+use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use super::Session;
 use super::operator::restore::PAUSED;
 use super::operator::{cluster, formats};
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::Format;
 
@@ -25,11 +26,12 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
         Ok(Some(answer)) => answer.body,
         Ok(None) => return Err(CliError::Local("there is no seal status at this address".into())),
         Err(error) => {
-            session.output.hint(error.explain().trim_end());
+            session.output.hint(CliError::from(error).explain().trim_end());
             return Err(CliError::Quiet(1));
         }
     };
-    let sealed = status["sealed"].as_bool().unwrap_or(true);
+    let SealStatus { sealed, paused, .. } = keyward_api::decode(&status);
+    let sealed = sealed.unwrap_or(true);
     let leader = if sealed { Value::Null } else { leader(&client) };
     show(session, &status, &leader)?;
     let rows = cluster::rows(&leader);
@@ -40,7 +42,7 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
             cluster::remark(session, &leader);
         }
         formats::remark(&mut session.output, &leader);
-        if status["paused"] == true {
+        if paused {
             session.output.hint(&format!("\n{PAUSED}"));
         }
     }

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::{Args, Subcommand, ValueEnum};
+use keyward_sdk::Error;
 use serde_json::{Map, Value, json};
 
 use super::{Session, trim};
@@ -184,7 +185,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     };
     let path = format!("auth/token/{path}");
     let answer = match client.plain().put(&path, &body) {
-        Err(CliError::Refused(refusal)) if refusal.errors.iter().any(|text| text.starts_with(IS_LAST)) => {
+        Err(Error::Refused(refusal)) if refusal.errors.iter().any(|text| text.starts_with(IS_LAST)) => {
             accept_loss(session, arguments, &refusal.errors.join("\n"))?;
             session.client()?.plain().put(&path, &body)?
         }

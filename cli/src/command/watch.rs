@@ -1,24 +1,20 @@
 //! `watch`: changes as they happen, one line each.
 
-use std::io::{BufRead as _, BufReader, Read};
-use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use clap::Args;
+use keyward_model::text::printable;
+use keyward_sdk::Event;
+use keyward_sdk::time::pause;
 use serde_json::{Value, json};
 
 use super::secret;
-use crate::client::{Client, pause};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::{Format, cell, printable};
+use crate::output::{Format, cell};
 
-/// The server says something every 15 seconds. Without a word for that long the connection is dead.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// Pause before a server that is not there is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// Lines that are read ahead.
-const LINES_MAX: usize = 1024;
 
 /// What to watch.
 #[derive(Args, Debug)]
@@ -50,9 +46,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     query.extend(arguments.types.as_deref().map(|types| ("types", types)));
     let mut last = arguments.after.clone();
     let mut is_lost = false;
-    let mut stream = open(&client, &query, last.as_deref())?;
+    let mut stream = client.events(&query, last.as_deref())?;
     loop {
-        for Event { id, data } in events(stream) {
+        for Event { id, data } in stream {
             is_lost = false;
             last = id.or(last);
             if let Some(mut data) = data {
@@ -61,9 +57,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
             }
         }
         stream = loop {
-            match open(&client, &query, last.as_deref()) {
+            match client.events(&query, last.as_deref()) {
                 Ok(stream) => break stream,
-                Err(error) if !is_for_now(&error) => return Err(error),
+                Err(error) if !error.is_transient() => return Err(error.into()),
                 Err(_) if is_lost => {}
                 Err(_) => {
                     is_lost = true;
@@ -72,60 +68,6 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
             }
             pause(AGAIN_AFTER);
         };
-    }
-}
-
-fn open(client: &Client, query: &[(&str, &str)], last: Option<&str>) -> Result<reqwest::blocking::Response, CliError> {
-    client.open("events", query, last.map(|last| ("last-event-id", last)))
-}
-
-/// Whether it may be better in a moment.
-pub(super) fn is_for_now(error: &CliError) -> bool {
-    match error {
-        CliError::Unreachable(_) => true,
-        CliError::Refused(refusal) => matches!(refusal.status, 429 | 500..),
-        _ => false,
-    }
-}
-
-/// The lines of a stream, without their ends, until it ends.
-fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
-    let (sender, receiver) = sync_channel(LINES_MAX);
-    std::thread::spawn(move || {
-        let lines = BufReader::new(stream).lines().map_while(Result::ok);
-        lines.map(|line| sender.send(line)).take_while(Result::is_ok).for_each(drop);
-    });
-    receiver
-}
-
-/// One event as far as it was read.
-#[derive(Default)]
-pub(super) struct Event {
-    pub(super) id: Option<String>,
-    pub(super) data: Option<Value>,
-}
-
-/// The events of a stream, until it ends or falls silent.
-pub(super) fn events(stream: impl Read + Send + 'static) -> impl Iterator<Item = Event> {
-    let lines = lines(stream);
-    std::iter::from_fn(move || {
-        let mut event = Event::default();
-        loop {
-            match lines.recv_timeout(SILENCE_MAX).ok()? {
-                line if line.is_empty() => return Some(event),
-                line => event.read(&line),
-            }
-        }
-    })
-}
-
-impl Event {
-    fn read(&mut self, line: &str) {
-        match line.split_once(": ") {
-            Some(("id", id)) => self.id = Some(id.to_owned()),
-            Some(("data", data)) => self.data = serde_json::from_str(data).ok(),
-            _ => {}
-        }
     }
 }
 
@@ -182,13 +124,5 @@ mod tests {
         ] {
             assert_eq!(line(&change), expected);
         }
-    }
-
-    #[test]
-    fn events_are_read_line_by_line() {
-        let text = "retry: 1000\nid: 7\n\nid: 8.1\nevent: alias_moved\ndata: {\"type\":\"alias_moved\"}\n\n";
-        let mut event = Event::default();
-        lines(text.as_bytes()).iter().filter(|line| !line.is_empty()).for_each(|line| event.read(&line));
-        assert_eq!((event.id.as_deref(), &event.data.unwrap()["type"]), (Some("8.1"), &json!("alias_moved")));
     }
 }

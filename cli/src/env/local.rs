@@ -6,11 +6,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{self, Path, PathBuf};
 
+use keyward_sdk::is_loopback;
 use keyward_server::config::{Config, Tls};
 use keyward_server::files;
 use reqwest::Url;
 
-use super::{Environment, is_loopback};
+use super::Environment;
 
 const LOCAL_SERVER_FILE: &str = ".keyward-server";
 /// The configuration of the system's service.

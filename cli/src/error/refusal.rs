@@ -1,192 +1,155 @@
 //! Why a server refused, and what to do next.
 
-mod why;
+mod details;
 
-pub(crate) use self::why::{Why, lower};
+use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_sdk::{Refusal, TokenSent};
+
+use self::details::explain_problem;
+pub(crate) use self::details::{lower, server_hints};
 use crate::rule;
 
 /// The hint for keys that may belong to another seal than the one that was tried.
 const OTHER_SEAL: &str = "if they are recovery shares or keys of a second seal, name it: -with=recovery";
 
-/// Where commands ask for the mount of a path, before they send what they were given.
-const MOUNT_OF: &str = "sys/internal/ui/mounts/";
-
-/// An HTTP answer that is a refusal.
-#[derive(Debug)]
-pub(crate) struct Refusal {
-    /// The HTTP status.
-    pub(crate) status: u16,
-    /// The method we used.
-    pub(crate) method: &'static str,
-    /// The path below `/v1/`, as policies write it.
-    pub(crate) path: String,
-    /// The server's own words.
-    pub(crate) errors: Vec<String>,
-    /// Whether we sent a token.
-    pub(crate) token: TokenSent,
-    /// `Location`, when the server points elsewhere.
-    pub(crate) location: Option<Box<str>>,
-    /// What a server of ours says beside its words.
-    pub(crate) why: Box<Why>,
+/// What happened, and what to do.
+pub(super) fn explain(refusal: &Refusal) -> (String, Vec<String>) {
+    let (message, hints) = explain_problem(refusal).unwrap_or_else(|| explain_status(refusal));
+    (message, server_hints(refusal).into_iter().chain(hints).collect())
 }
 
-/// Whether a request carried a token.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum TokenSent {
-    /// It did: one that was given with the command, or the one from this variable or file.
-    Yes(Option<String>),
-    /// It did not.
-    No,
-}
-
-impl Refusal {
-    /// What happened, and what to do.
-    pub(super) fn explain(&self) -> (String, Vec<String>) {
-        let (message, hints) = self.explain_problem().unwrap_or_else(|| self.explain_status());
-        (message, self.why.hints(self.status).into_iter().chain(hints).collect())
-    }
-
-    fn explain_status(&self) -> (String, Vec<String>) {
-        let said = self.errors.iter().map(|error| flatten(error)).collect::<Vec<_>>().join("; ");
-        let path = &self.path;
-        let said_or = |text: &str| if said.is_empty() { text.to_owned() } else { said.clone() };
-        match self.status {
-            403 => self.explain_denied(&said),
-            500..=599 if self.is_about_store() => (said, vec![self.hint_of_store()]),
-            503 if said.contains("sealed") => (
-                "the server is sealed: it holds its data but not the key".into(),
-                vec![
-                    "unseal it: `keyward operator unseal`".into(),
-                    "a server that was never initialised: `keyward operator init`".into(),
-                ],
-            ),
-            404 if said.contains("no handler for route") => {
-                (format!("nothing is mounted at `{path}`"), vec!["see what is mounted: `keyward secrets list`".into()])
-            }
-            404 if said == "unsupported path" => (format!("this server does not offer `{path}`"), Vec::new()),
-            404 => (said_or(&format!("there is nothing at `{path}`")), Vec::new()),
-            405 if said.contains("the store cannot") => (said.clone(), Vec::new()),
-            405 => (format!("`{path}` does not take {}", self.method), Vec::new()),
-            400 if said.contains("check-and-set parameter did not match") => (
-                format!("`{path}` is at another version than --cas says; nothing was written"),
-                vec!["see the current version: `keyward kv metadata get`, then decide again".into()],
-            ),
-            400 if said.contains("check-and-set parameter required") => (
-                format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
-                vec!["--cas 0 writes only if there is nothing yet".into()],
-            ),
-            400 if said.contains("root generation aborted") || said.contains("failed to read root key") => (
-                "what was given does not open this server; the shares given so far are forgotten".into(),
-                vec!["give all of them again".into(), OTHER_SEAL.into()],
-            ),
-            400 if said.contains("failed to decrypt keys from storage") => (
-                "what was given does not open this server; the shares given so far are forgotten".into(),
-                vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
-            ),
-            400 if said.contains("already initialized") && !path.starts_with("sys/restore") => (
-                "the server is initialised already; its keys and its root token were shown then".into(),
-                vec![
-                    "log in: `keyward login`".into(),
-                    "if the root token is lost: `keyward operator generate-root`".into(),
-                ],
-            ),
-            400 if said.contains("lease is not renewable") && path.starts_with("auth/token/renew") => (
-                "the token cannot be renewed".into(),
-                vec!["see when it expires: `keyward token lookup`; a root token usually never does".into()],
-            ),
-            400 if said.contains("wrapping token is not valid or does not exist") => opened(),
-            400 if said.contains("sudo privileges required") => {
-                (said.clone(), vec![format!("a policy that allows it: {}", rule::line_with_sudo(self.method, path))])
-            }
-            400 if said.contains("plugin not found in the catalog") => not_offered(path, &said),
-            413 => ("the request is larger than the server takes".into(), Vec::new()),
-            429 => ("the server asks to slow down".into(), vec!["wait a little, then try again".into()]),
-            300..=399 => (
-                format!("the server sends us elsewhere for `{path}`"),
-                self.location.iter().map(|to| format!("it names {to}: use that with --address")).collect(),
-            ),
-            500 if said.contains("does not exist during renewal") => (
-                "the token cannot be renewed: the role that it came from was deleted".into(),
-                vec!["see when it expires: `keyward token lookup`".into()],
-            ),
-            502 | 503 if said.contains("the store") => {
-                (said.clone(), vec!["see where the secrets stand: `keyward secrets store MOUNT`".into()])
-            }
-            500..=599 => (
-                format!("the server failed ({}): {}", self.status, said_or("it does not say why")),
-                vec!["its log has the reason; `keyward status` shows its state".into()],
-            ),
-            status => (format!("refused ({status}): {}", said_or("the server does not say why")), Vec::new()),
+fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
+    let said = refusal.errors.iter().map(|error| flatten(error)).collect::<Vec<_>>().join("; ");
+    let path = &refusal.path;
+    let said_or = |text: &str| if said.is_empty() { text.to_owned() } else { said.clone() };
+    match refusal.status {
+        403 => explain_denied(refusal, &said),
+        500..=599 if is_about_store(refusal) => (said, vec![hint_of_store(refusal)]),
+        503 if said.contains("sealed") => (
+            "the server is sealed: it holds its data but not the key".into(),
+            vec![
+                "unseal it: `keyward operator unseal`".into(),
+                "a server that was never initialised: `keyward operator init`".into(),
+            ],
+        ),
+        404 if said.contains("no handler for route") => {
+            (format!("nothing is mounted at `{path}`"), vec!["see what is mounted: `keyward secrets list`".into()])
         }
+        404 if said == "unsupported path" => (format!("this server does not offer `{path}`"), Vec::new()),
+        404 => (said_or(&format!("there is nothing at `{path}`")), Vec::new()),
+        405 if said.contains("the store cannot") => (said.clone(), Vec::new()),
+        405 => (format!("`{path}` does not take {}", refusal.method), Vec::new()),
+        400 if said.contains("check-and-set parameter did not match") => (
+            format!("`{path}` is at another version than --cas says; nothing was written"),
+            vec!["see the current version: `keyward kv metadata get`, then decide again".into()],
+        ),
+        400 if said.contains("check-and-set parameter required") => (
+            format!("`{path}` demands --cas, the version that the write replaces; nothing was written"),
+            vec!["--cas 0 writes only if there is nothing yet".into()],
+        ),
+        400 if said.contains("root generation aborted") || said.contains("failed to read root key") => (
+            "what was given does not open this server; the shares given so far are forgotten".into(),
+            vec!["give all of them again".into(), OTHER_SEAL.into()],
+        ),
+        400 if said.contains("failed to decrypt keys from storage") => (
+            "what was given does not open this server; the shares given so far are forgotten".into(),
+            vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
+        ),
+        400 if said.contains("already initialized") && !path.starts_with("sys/restore") => (
+            "the server is initialised already; its keys and its root token were shown then".into(),
+            vec![
+                "log in: `keyward login`".into(),
+                "if the root token is lost: `keyward operator generate-root`".into(),
+            ],
+        ),
+        400 if said.contains("lease is not renewable") && path.starts_with("auth/token/renew") => (
+            "the token cannot be renewed".into(),
+            vec!["see when it expires: `keyward token lookup`; a root token usually never does".into()],
+        ),
+        400 if said.contains("wrapping token is not valid or does not exist") => opened(),
+        400 if said.contains("sudo privileges required") => {
+            (said.clone(), vec![format!("a policy that allows it: {}", rule::line_with_sudo(refusal.method, path))])
+        }
+        400 if said.contains("plugin not found in the catalog") => not_offered(path, &said),
+        413 => ("the request is larger than the server takes".into(), Vec::new()),
+        429 => ("the server asks to slow down".into(), vec!["wait a little, then try again".into()]),
+        300..=399 => (
+            format!("the server sends us elsewhere for `{path}`"),
+            refusal.location.iter().map(|to| format!("it names {to}: use that with --address")).collect(),
+        ),
+        500 if said.contains("does not exist during renewal") => (
+            "the token cannot be renewed: the role that it came from was deleted".into(),
+            vec!["see when it expires: `keyward token lookup`".into()],
+        ),
+        502 | 503 if said.contains("the store") => {
+            (said.clone(), vec!["see where the secrets stand: `keyward secrets store MOUNT`".into()])
+        }
+        500..=599 => (
+            format!("the server failed ({}): {}", refusal.status, said_or("it does not say why")),
+            vec!["its log has the reason; `keyward status` shows its state".into()],
+        ),
+        status => (format!("refused ({status}): {}", said_or("the server does not say why")), Vec::new()),
     }
+}
 
-    /// Whether the server is well, and the store that keeps the secret is not.
-    fn is_about_store(&self) -> bool {
-        let says = |text: &str| self.errors.iter().any(|error| error.contains(text));
-        self.why.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_")) || says("the store ")
+/// Whether the server is well, and the store that keeps the secret is not.
+fn is_about_store(refusal: &Refusal) -> bool {
+    let says = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
+    refusal.details.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_")) || says("the store ")
+}
+
+fn hint_of_store(refusal: &Refusal) -> String {
+    // Paths of the native API do not begin with the mount.
+    let mount = refusal.path.split('/').next().filter(|_| !refusal.details.is_problem).unwrap_or("MOUNT");
+    format!("see what is wrong with the store: `keyward secrets store {mount}`")
+}
+
+fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
+    let origin = match &refusal.token {
+        TokenSent::Yes(origin) => origin.as_deref(),
+        TokenSent::No => {
+            let path = refusal.path.strip_prefix(MOUNT_LOOKUP).unwrap_or(&refusal.path);
+            return (
+                format!("`{path}` needs a token, and none was sent"),
+                vec!["log in: `keyward login`, or set KEYWARD_TOKEN".into()],
+            );
+        }
+    };
+    let token = origin.map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
+    if let Some(path) = refusal.path.strip_prefix(MOUNT_LOOKUP) {
+        if said.contains("preflight") {
+            return (
+                format!("no mount for `{path}`, or {token} may do nothing there"),
+                vec![
+                    "see what is mounted: `keyward secrets list`".into(),
+                    "see whose token it is: `keyward token lookup`".into(),
+                ],
+            );
+        }
+        return stale(&token, origin, path);
     }
-
-    fn hint_of_store(&self) -> String {
-        // Paths of the native API do not begin with the mount.
-        let mount = self.path.split('/').next().filter(|_| !self.why.is_problem).unwrap_or("MOUNT");
-        format!("see what is wrong with the store: `keyward secrets store {mount}`")
+    if refusal.is_about_token() {
+        // `unwrap` without a token of one's own sends the wrapping token as the caller's.
+        let is_wrapping = refusal.path == "sys/wrapping/unwrap" && origin.is_none();
+        return if is_wrapping { opened() } else { stale(&token, origin, &refusal.path) };
     }
-
-    /// Whether the server does not know the token, whatever a policy says. What a policy denies, and only that, it wraps
-    /// into a list of one.
-    pub(crate) fn is_about_token(&self) -> bool {
-        let says = |text: &str| self.errors.iter().any(|error| error.contains(text));
-        let bare = says("permission denied") && !says("error occurred");
-        self.status == 403 && (bare || says("bad token") || says("invalid token"))
-    }
-
-    fn explain_denied(&self, said: &str) -> (String, Vec<String>) {
-        let origin = match &self.token {
-            TokenSent::Yes(origin) => origin.as_deref(),
-            TokenSent::No => {
-                let path = self.path.strip_prefix(MOUNT_OF).unwrap_or(&self.path);
-                return (
-                    format!("`{path}` needs a token, and none was sent"),
-                    vec!["log in: `keyward login`, or set KEYWARD_TOKEN".into()],
-                );
-            }
+    if said.contains("permission denied") {
+        let verb = match refusal.method {
+            "GET" => "read",
+            "LIST" => "list",
+            "DELETE" => "delete",
+            "PATCH" => "patch",
+            _ => "write to",
         };
-        let token = origin.map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
-        if let Some(path) = self.path.strip_prefix(MOUNT_OF) {
-            if said.contains("preflight") {
-                return (
-                    format!("no mount for `{path}`, or {token} may do nothing there"),
-                    vec![
-                        "see what is mounted: `keyward secrets list`".into(),
-                        "see whose token it is: `keyward token lookup`".into(),
-                    ],
-                );
-            }
-            return stale(&token, origin, path);
+        let mut hints = vec![format!("what it may do there: `keyward token capabilities {}`", refusal.path)];
+        // Where a rule stands in the way, no policy helps.
+        if refusal.details.hint.as_ref().is_none_or(|hint| hint.contains("ACL policy")) {
+            hints.push(format!("a policy that allows it: {}", rule::line(refusal.method, &refusal.path)));
         }
-        if self.is_about_token() {
-            // `unwrap` without a token of one's own sends the wrapping token as the caller's.
-            let is_wrapping = self.path == "sys/wrapping/unwrap" && origin.is_none();
-            return if is_wrapping { opened() } else { stale(&token, origin, &self.path) };
-        }
-        if said.contains("permission denied") {
-            let verb = match self.method {
-                "GET" => "read",
-                "LIST" => "list",
-                "DELETE" => "delete",
-                "PATCH" => "patch",
-                _ => "write to",
-            };
-            let mut hints = vec![format!("what it may do there: `keyward token capabilities {}`", self.path)];
-            // Where a rule stands in the way, no policy helps.
-            if self.why.hint.as_ref().is_none_or(|hint| hint.contains("ACL policy")) {
-                hints.push(format!("a policy that allows it: {}", rule::line(self.method, &self.path)));
-            }
-            hints.extend(origin.map(|origin| format!("the token comes from {origin}")));
-            return (format!("the token may not {verb} `{}`", self.path), hints);
-        }
-        (if said.is_empty() { "permission denied".into() } else { said.to_owned() }, Vec::new())
+        hints.extend(origin.map(|origin| format!("the token comes from {origin}")));
+        return (format!("the token may not {verb} `{}`", refusal.path), hints);
     }
+    (if said.is_empty() { "permission denied".into() } else { said.to_owned() }, Vec::new())
 }
 
 /// A wrapping token that the server does not know.
@@ -257,7 +220,7 @@ mod tests {
             errors,
             token,
             location: None,
-            why: Box::default(),
+            details: Box::default(),
         })
         .explain()
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use http::{HeaderValue, Method, StatusCode};
+use keyward_api::renewal::{Lease, RenewAfter};
 use keyward_model::{Secret, SecretBytes, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
@@ -280,8 +281,10 @@ impl Sessions {
     /// `seconds` 0 lasts for ever.
     fn lasting(&self, token: HeaderValue, seconds: i64, renewable: bool) -> Session {
         let now = self.wire.now();
-        let ends = (seconds > 0).then(|| now.plus_seconds(seconds));
-        let renewal = if seconds > 0 { now.plus_seconds(seconds * 2 / 3) } else { Timestamp::MAX };
+        let ttl_s = u64::try_from(seconds).unwrap_or(0);
+        let lease = Lease::new(Duration::ZERO, ttl_s, renewable, RenewAfter::TwoThirds);
+        let after = |delay: Duration| i64::try_from(delay.as_secs()).ok().map(|seconds| now.plus_seconds(seconds));
+        let (ends, renewal) = (after(lease.expires_at), after(lease.renew_at).unwrap_or(Timestamp::MAX));
         Session { token, ends, renewable, renewal: AtomicI64::new(renewal.seconds()) }
     }
 }

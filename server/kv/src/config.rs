@@ -50,6 +50,14 @@ impl ConfigChange {
     }
 }
 
+impl From<keyward_api::kv::KvConfig> for KvConfig {
+    fn from(config: keyward_api::kv::KvConfig) -> Self {
+        let keyward_api::kv::KvConfig { max_versions, cas_required, metadata_cas_required, delete_version_after } =
+            config;
+        Self { max_versions, cas_required, metadata_cas_required, delete_version_after }
+    }
+}
+
 impl KvConfig {
     /// The config after `change`.
     #[must_use]

@@ -7,6 +7,8 @@ pub mod ledger;
 
 use std::borrow::Cow;
 
+use keyward_api::import::Hidden;
+use keyward_api::import::content::TOKEN_STORE;
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
@@ -20,8 +22,6 @@ use crate::core::authorization::OperatorAuthorization;
 use crate::core::mounts::{self, Mount};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
-use crate::import::Hidden;
-use crate::import::content::TOKEN_STORE;
 
 /// The format of the data from which on tokens, roles and users say that they were imported.
 pub const FORMAT: u32 = 5;
@@ -78,7 +78,7 @@ pub struct At<'a> {
 pub struct Given<'a> {
     /// JSON text.
     pub content: &'a str,
-    /// As in [`Item`](crate::import::Item).
+    /// As in [`Item`](keyward_api::import::Item).
     pub values: &'a [(u64, Hidden)],
     /// Whether values may be missing.
     pub partial: bool,
@@ -106,7 +106,7 @@ impl<'a> Prepared<'a> {
 }
 
 impl<'a> Given<'a> {
-    /// The content as one of the types of [`content`](crate::import::content).
+    /// The content as one of the types of [`content`](keyward_api::import::content).
     ///
     /// # Errors
     /// It is another. The text quotes nothing of it.

@@ -1,5 +1,6 @@
 //! Secrets that come from a Vault: those of KV version 1, and what both versions share.
 
+use keyward_api::import::Hidden;
 use keyward_kv::to_stored;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
@@ -12,7 +13,6 @@ use crate::core::import::{At, Change, Given, Importer, Prepared};
 use crate::core::record::Facts;
 use crate::core::references;
 use crate::core::refusal::Refusal;
-use crate::import::Hidden;
 use crate::secrets::{SecretStore, canonical};
 
 /// A secret of KV version 1, by its path.

@@ -4,6 +4,7 @@ mod batch;
 
 use std::sync::Arc;
 
+use keyward_api::import::{Begin, Known, Names, NamesAsked};
 use keyward_model::Id;
 use keyward_policy::Operation;
 use keyward_state::Draft;
@@ -18,7 +19,6 @@ use crate::core::import::ledger::{self, Fact, Ledger};
 use crate::core::import::{self, FORMAT, id_of, unknown_form};
 use crate::core::mounts::{Closed, Mount};
 use crate::core::refusal::Refusal;
-use crate::import::{Begin, Known, Names, NamesAsked};
 
 /// The family.
 pub const ENDPOINTS: &[Endpoint] = &[

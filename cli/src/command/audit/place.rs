@@ -19,7 +19,7 @@ pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<Pa
         Ok(told) => told,
         Err(error) => {
             session.output.hint(&format!("the server was asked where its audit files are; without it, {elsewhere}"));
-            return Err(error);
+            return Err(error.into());
         }
     };
     let folder = told.as_ref().and_then(|told| told.body["data"]["folder"].as_str()).map(PathBuf::from);

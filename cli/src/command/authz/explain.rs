@@ -1,12 +1,13 @@
 //! `authz explain`: a decision in words. Each line names what decided, or what would.
 
 use clap::Args;
+use keyward_model::text::printable;
 use serde_json::{Value, json};
 
 use super::secret;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::{Format, printable};
+use crate::output::Format;
 
 /// Beginning of a decision's id.
 const DECISION: &str = "ev_";

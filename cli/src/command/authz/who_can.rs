@@ -1,12 +1,13 @@
 //! `authz who-can`: everybody who may use a secret, by what, and with how many tokens at the moment.
 
 use clap::Args;
+use keyward_model::text::printable;
 use serde_json::{Value, json};
 
 use super::secret;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::{Format, printable};
+use crate::output::Format;
 
 /// What to ask about.
 #[derive(Args, Debug)]

@@ -15,10 +15,10 @@ use keyward_server::{boot, files};
 use super::report::{Check, Report, Status, split};
 use super::survey::Survey;
 use super::{Arguments, node};
-use crate::client::quoted;
 use crate::command::server::configuration;
 use crate::env::LocalServer;
 use crate::error::CliError;
+use crate::output::quoted;
 
 /// Levels of the data folder that are searched.
 const DEPTH_MAX: usize = 3;

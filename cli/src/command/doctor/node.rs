@@ -1,11 +1,12 @@
 //! Checks of one node: connection, seal, clock, disk, data, certificates.
 
+use keyward_sdk::Fault;
 use keyward_server::boot::RESERVE_BYTES;
 use keyward_server::files::Space;
 
 use super::report::{Check, Finding, Report, Status, size, span, split};
 use super::survey::Node;
-use crate::error::{CliError, Fault};
+use crate::error::CliError;
 
 /// Differences of clocks that are a warning and a failure. Nodes tolerate five minutes.
 const CLOCK_WARN_S: u64 = 5;

@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 
+use keyward_model::text::printable;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::error::CliError;
-use crate::output::{Format, Output, printable};
+use crate::output::{Format, Output};
 
 /// The checks, in the order of the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

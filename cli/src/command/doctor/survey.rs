@@ -1,14 +1,13 @@
 //! What the nodes say about themselves. Every request may fail; the rest is still asked.
 
+use keyward_api::status::Health;
 use keyward_model::Clock as _;
 use keyward_model::SystemClock;
+use keyward_sdk::{Client, Fault, Setting, Target, Trust, is_loopback};
 use reqwest::Url;
 use serde_json::Value;
 
-use crate::client::{Client, Target};
-use crate::env::{Found, is_loopback};
-use crate::error::{CliError, Fault};
-use crate::tls::Trust;
+use crate::error::CliError;
 
 /// A cluster has at most 9 members, and some that join or leave.
 const NODES_MAX: usize = 32;
@@ -188,7 +187,7 @@ fn get(client: &Client, path: &str) -> Result<Value, CliError> {
 fn clock(client: &Client) -> Option<i64> {
     let before = SystemClock.now().seconds();
     let query = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
-    let theirs = client.get("sys/health", &query).ok()??.body["server_time_utc"].as_i64()?;
+    let theirs = client.get("sys/health", &query).ok()??.decode::<Health>().server_time_utc?;
     Some(theirs.saturating_sub(theirs.clamp(before, SystemClock.now().seconds().max(before))))
 }
 
@@ -202,8 +201,8 @@ fn unverified(client: &Client) -> Option<Client> {
 
 fn peer(client: &Client, address: &Value) -> Option<Client> {
     let address = address.as_str()?;
-    let entry = crate::client::parse_address(&client.target().address).ok()?;
-    let found = Found { value: address.to_owned(), origin: "the cluster (cluster.api_address)".into() };
+    let entry = keyward_sdk::parse_address(&client.target().address).ok()?;
+    let found = Setting { value: address.to_owned(), origin: "the cluster (cluster.api_address)".into() };
     may_follow(&entry, &address.parse().ok()?).then(|| client.at(found).ok())?
 }
 

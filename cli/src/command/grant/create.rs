@@ -5,14 +5,15 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use keyward_model::text::printable;
 use keyward_model::{Secret, SecretUri, Timestamp};
+use keyward_sdk::{DpopSigner, Refusal};
 use serde_json::{Map, Value, json};
 
 use super::kept::{Folder, Kept};
 use super::{Purpose, now, seconds, secret, words};
-use crate::client::Sender;
 use crate::command::Session;
-use crate::error::{CliError, Refusal};
+use crate::error::{CliError, server_hints};
 use crate::output::{Format, Sink, duration};
 
 /// What to ask for.
@@ -82,7 +83,7 @@ impl Create {
 pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
     let uris = arguments.names.iter().map(|name| arguments.parts.uri(name)).collect::<Result<Vec<_>, _>>()?;
     let handles = Handles::of(session, arguments.show_handle)?;
-    let sender = arguments.bind.then(Sender::fresh).transpose()?.map(Arc::new);
+    let sender = arguments.bind.then(DpopSigner::fresh).transpose()?.map(Arc::new);
     let client = session.client()?.plain().proving(sender.clone());
     let uris = uris
         .into_iter()
@@ -98,13 +99,16 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     let answer = if let [uri] = uris.as_slice() {
         body.insert("uri".into(), uri.to_string().into());
         body.insert("action".into(), arguments.action.as_str().into());
-        client.post("grants", &Value::Object(body)).map_err(|error| refused(error, &uris, &arguments.action))?.body
+        client
+            .post("grants", &Value::Object(body))
+            .map_err(|error| refused(error.into(), &uris, &arguments.action))?
+            .body
     } else {
         let item = |uri: &SecretUri| json!({"uri": uri.to_string(), "action": arguments.action, "required": true});
         body.insert("items".into(), uris.iter().map(item).collect());
         client
             .post("grants/batch", &Value::Object(body))
-            .map_err(|error| refused(error, &uris, &arguments.action))?
+            .map_err(|error| refused(error.into(), &uris, &arguments.action))?
             .body
     };
     let grants: Vec<Value> = match &answer["grants"] {
@@ -129,7 +133,7 @@ pub(super) fn keep(
     address: &str,
     ttl_s: Option<u64>,
     asked: Timestamp,
-    sender: Option<&Sender>,
+    sender: Option<&DpopSigner>,
 ) -> Option<Kept> {
     let text = |name: &str| grant[name].as_str().map(str::to_owned);
     let ttl = grant["ttl_seconds"].as_u64().and_then(|seconds| i64::try_from(seconds).ok())?;
@@ -242,7 +246,7 @@ fn show_several(session: &mut Session, handles: &Handles, answer: Value, grants:
 
 /// What a grant is, apart from its end.
 pub(super) fn facts(grant: &Value) -> Vec<(&'static str, String)> {
-    let text = |name: &str| grant[name].as_str().map(crate::output::printable);
+    let text = |name: &str| grant[name].as_str().map(printable);
     let facts = [
         ("grant", text("grant_id")),
         ("secret", grant["uri"].as_str().map(secret::known)),
@@ -280,9 +284,9 @@ fn refused(error: CliError, uris: &[SecretUri], action: &str) -> CliError {
         let hint = "its answer got lost, and the handle with it; ask again for another one".to_owned();
         return CliError::Absent("the grant was made, but nobody can use it".into(), Some(hint));
     }
-    let denied: Vec<_> = refusal.why.items.iter().filter_map(|(at, _)| uris.get(*at)).collect();
+    let denied: Vec<_> = refusal.details.items.iter().filter_map(|(at, _)| uris.get(*at)).collect();
     let denied = if denied.is_empty() { uris.iter().collect() } else { denied };
-    let is_denial = refusal.is("ACCESS_DENIED") || !refusal.why.items.is_empty();
+    let is_denial = refusal.is("ACCESS_DENIED") || !refusal.details.items.is_empty();
     if refusal.status != 403 || !is_denial {
         return CliError::Refused(refusal);
     }
@@ -295,8 +299,8 @@ fn refused(error: CliError, uris: &[SecretUri], action: &str) -> CliError {
 
 /// The way on for somebody whom the rules refuse.
 fn why(refusal: &Refusal, denied: &[&SecretUri], action: &str) -> String {
-    let mut hints = refusal.why.hints(refusal.status);
-    if refusal.why.decision.is_none() {
+    let mut hints = server_hints(refusal);
+    if refusal.details.decision.is_none() {
         let action = if action == "read" { String::new() } else { format!(" -action={action}") };
         hints.extend(
             denied.iter().take(1).map(|uri| format!("why: `keyward authz explain {}{action}`", secret::words(uri))),

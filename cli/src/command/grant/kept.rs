@@ -9,9 +9,9 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Secret, Timestamp};
+use keyward_sdk::DpopSigner;
 use serde::{Deserialize, Serialize};
 
-use crate::client::Sender;
 use crate::env::Environment;
 use crate::error::CliError;
 
@@ -65,10 +65,10 @@ impl Kept {
     ///
     /// # Errors
     /// What is kept is no key.
-    pub(super) fn sender(&self) -> Result<Option<Arc<Sender>>, CliError> {
+    pub(super) fn sender(&self) -> Result<Option<Arc<DpopSigner>>, CliError> {
         let Some(text) = &self.key else { return Ok(None) };
         let bytes = Secret::new(STANDARD.decode(text.expose()).unwrap_or_default());
-        Sender::from_bytes(bytes.expose()).map(|sender| Some(Arc::new(sender)))
+        Ok(Some(Arc::new(DpopSigner::from_bytes(bytes.expose())?)))
     }
 
     /// Whether a use may succeed, as far as this machine knows.

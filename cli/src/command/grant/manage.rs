@@ -2,12 +2,13 @@
 
 use clap::Args;
 use keyward_model::SecretUri;
+use keyward_model::text::printable;
+use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::create::{self, Handles};
 use super::kept::{Folder, Kept, newest};
 use super::{now, secret, words};
-use crate::client::{Client, Method};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::output::cell;
@@ -122,7 +123,7 @@ fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>,
 pub(super) fn show(session: &mut Session, which: &Which) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let id = which.id(session, &client)?;
-    let answer = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error, &id))?;
+    let answer = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error.into(), &id))?;
     let Some(answer) = answer else { return Err(absent(&id)) };
     let grant = answer.body;
     let mut facts = create::facts(&grant);
@@ -130,7 +131,7 @@ pub(super) fn show(session: &mut Session, which: &Which) -> Result<(), CliError>
     facts.extend(left.map(|left| ("left", left.to_string())));
     facts.push(("ends", words::moment(&grant["expires_at"])));
     for name in ["state", "subject"] {
-        facts.extend(grant[name].as_str().map(|text| (name, crate::output::printable(text))));
+        facts.extend(grant[name].as_str().map(|text| (name, printable(text))));
     }
     session.output.facts(&grant, &facts)
 }
@@ -145,14 +146,15 @@ pub(super) fn renew(session: &mut Session, which: &Which) -> Result<(), CliError
     let sender = old.as_ref().map_or(Ok(None), Kept::sender)?;
     let asked = now();
     let client = client.proving(sender.clone());
-    let answer = client.post(&format!("grants/{id}/renew"), &json!({})).map_err(|error| match error {
-        CliError::Refused(refusal) if refusal.is("GRANT_NOT_RENEWABLE") => {
-            let again = old.as_ref().and_then(|kept| Some(words::again(kept, &secret::read(&kept.uri)?)));
-            let again = again.unwrap_or_else(|| "keyward grant create NAME".to_owned());
-            CliError::Absent(format!("the grant `{id}` cannot be renewed"), Some(format!("a new one: `{again}`")))
-        }
-        other => unknown(other, &id),
-    })?;
+    let answer =
+        client.post(&format!("grants/{id}/renew"), &json!({})).map_err(|error| match CliError::from(error) {
+            CliError::Refused(refusal) if refusal.is("GRANT_NOT_RENEWABLE") => {
+                let again = old.as_ref().and_then(|kept| Some(words::again(kept, &secret::read(&kept.uri)?)));
+                let again = again.unwrap_or_else(|| "keyward grant create NAME".to_owned());
+                CliError::Absent(format!("the grant `{id}` cannot be renewed"), Some(format!("a new one: `{again}`")))
+            }
+            other => unknown(other, &id),
+        })?;
     let kept = create::keep(&answer.body, client.base().as_str(), None, asked, sender.as_deref());
     handles.keep(session, kept.into_iter().collect())?;
     let grants = [answer.body.clone()];
@@ -168,7 +170,7 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
         let ids = if is_id { vec![grant.clone()] } else { ours(&client, &arguments.parts.uri_at(&client, grant)?)? };
         for id in &ids {
             let path = format!("grants/{id}");
-            client.send(Method::Delete, &path, &[], None).map_err(|error| unknown(error, id))?;
+            client.send(Method::Delete, &path, &[], None).map_err(|error| unknown(error.into(), id))?;
         }
         forget(session, |kept| ids.contains(&kept.grant_id));
         return done(session, ids.len() as u64);

@@ -1,16 +1,18 @@
 //! `grant read`: one use of a grant. It is sent once, and nothing else is tried in its place.
 
 use clap::Args;
+use keyward_model::text::printable;
 use keyward_model::{Secret, SecretUri, Timestamp};
+use keyward_sdk::{Fault, Refusal};
 use serde_json::{Value, json};
 
 use super::kept::{Folder, Kept, newest};
 use super::{Purpose, now, secret, words};
-use crate::client::quoted;
 use crate::command::Session;
-use crate::error::{CliError, Fault, Refusal, lower};
+use crate::error::{CliError, lower, server_hints};
 use crate::input;
-use crate::output::{Format, printable};
+use crate::output::Format;
+use crate::output::quoted;
 
 /// What to read.
 #[derive(Args, Debug)]
@@ -56,7 +58,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     }
     let sender = permit.kept.as_ref().map_or(Ok(None), Kept::sender)?;
     let answer = client.proving(sender).using(&permit.handle)?.post("secrets/read", &body);
-    let answer = answer.and_then(|answer| match answer.body {
+    let answer = answer.map_err(CliError::from).and_then(|answer| match answer.body {
         body if body["data"].is_object() => Ok(body),
         _ => Err(CliError::Unexpected("it has no value".into())),
     });
@@ -167,7 +169,7 @@ enum State {
 impl State {
     fn of(error: &CliError) -> Self {
         let CliError::Refused(refusal) = error else { return Self::Unknown };
-        match refusal.why.code.as_deref() {
+        match refusal.details.code.as_deref() {
             Some("GRANT_EXHAUSTED") => Self::Left(Some(0)),
             Some("GRANT_NOT_FOUND" | "GRANT_REVOKED") => Self::Over,
             _ => Self::Unknown,
@@ -207,7 +209,7 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
         other => return other,
     };
     let grant = |what: &str| told(format!("the grant for `{name}` {what}"), again.clone());
-    match refusal.why.code.as_deref().unwrap_or_default() {
+    match refusal.details.code.as_deref().unwrap_or_default() {
         "GRANT_EXHAUSTED" => {
             let count = kept.and_then(|kept| kept.max_uses).map(|max| format!(" ({max} of {max})")).unwrap_or_default();
             grant(&format!("is used up{count}"))
@@ -239,8 +241,8 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
 
 /// The rules changed since the grant was given.
 fn denied(refusal: &Refusal, name: &str, uri: &SecretUri) -> CliError {
-    let mut hints = refusal.why.hints(refusal.status);
-    if refusal.why.decision.is_none() {
+    let mut hints = server_hints(refusal);
+    if refusal.details.decision.is_none() {
         hints.push(format!("why: `keyward authz explain {}`", secret::words(uri)));
     }
     CliError::Absent(format!("the rules no longer permit to read `{name}`; nothing was read"), Some(hints.join("\n")))

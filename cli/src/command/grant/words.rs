@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::kept::Kept;
 use super::secret;
-use crate::client::quoted;
+use crate::output::quoted;
 use crate::output::{cell, duration};
 
 /// How people write that a grant has no limit of uses.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use keyward_sdk::Client;
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::command::secret::{self, Parts};
 use crate::command::{Session, trim};
 use crate::error::CliError;

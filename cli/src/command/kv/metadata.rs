@@ -1,10 +1,10 @@
 //! `kv metadata`: what is known about a secret apart from its values.
 
 use clap::{Args, Subcommand};
+use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
 use super::Name;
-use crate::client::Method;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::input;

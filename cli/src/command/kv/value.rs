@@ -1,13 +1,15 @@
 //! `kv put`, `kv get`, `kv patch`: the values.
 
 use clap::{Args, ValueEnum};
+use keyward_api::SecretData;
+use keyward_api::kv::WriteOptions;
+use keyward_sdk::kv::{self, Engine, SecretPath};
+use keyward_sdk::{Client, Method, Refusal};
 use serde_json::{Map, Value, json};
 
 use super::Name;
-use super::place::{Engine, Place};
-use crate::client::{Client, Method};
 use crate::command::Session;
-use crate::error::{CliError, Refusal};
+use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
 
@@ -82,11 +84,8 @@ pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError
     if arguments.cas.is_some() {
         place = place.versioned()?;
     }
-    let data = Value::Object(given.members);
-    let answer = match place.engine {
-        Engine::V1 => client.put(&place.plain(), &data)?,
-        Engine::V2 => client.put(&place.value(), &json!({"data": data, "options": options(arguments.cas)}))?,
-    };
+    let options = Some(WriteOptions { cas: arguments.cas });
+    let answer = kv::write(&client, place.engine, &place.value(), &SecretData::new(given.members), options)?;
     empty(session, &given.empty);
     written(session, &place, &answer.body)
 }
@@ -104,7 +103,7 @@ pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
     let Some(answer) = client.get(&place.value(), &query)? else {
-        return Err(place.absent(arguments.which().as_deref()));
+        return Err(place.absent(arguments.which().as_deref()).into());
     };
     let body = answer.body;
     if session.output.wrapped(&body)? {
@@ -157,7 +156,7 @@ fn empty(session: &mut Session, names: &[String]) {
 
 fn merge_there(
     client: &Client,
-    place: &Place,
+    place: &SecretPath,
     changes: &Map<String, Value>,
     cas: Option<u64>,
 ) -> Result<Value, CliError> {
@@ -170,7 +169,7 @@ fn merge_there(
 
 fn read_then_write(
     client: &Client,
-    place: &Place,
+    place: &SecretPath,
     changes: Map<String, Value>,
     cas: Option<u64>,
 ) -> Result<Value, CliError> {
@@ -194,7 +193,7 @@ fn read_then_write(
     Ok(client.put(&place.value(), &body)?.body)
 }
 
-fn nothing_to_patch(place: &Place) -> CliError {
+fn nothing_to_patch(place: &SecretPath) -> CliError {
     CliError::Absent(
         format!("no current version at `{}`: there is nothing to patch", place.value()),
         Some("`keyward kv put` writes a first version, `keyward kv undelete` brings a deleted one back".into()),
@@ -206,7 +205,7 @@ fn options(cas: Option<u64>) -> Value {
 }
 
 /// Writes what a write came to: the new version.
-pub(super) fn written(session: &mut Session, place: &Place, body: &Value) -> Result<(), CliError> {
+pub(super) fn written(session: &mut Session, place: &SecretPath, body: &Value) -> Result<(), CliError> {
     if body.is_null() {
         return session.output.say(&format!("wrote {}", place.name()));
     }
@@ -214,7 +213,7 @@ pub(super) fn written(session: &mut Session, place: &Place, body: &Value) -> Res
 }
 
 /// The line below a value: which version it is, since when, and what became or will become of it.
-fn describe(session: &mut Session, place: &Place, data: &Value) -> Result<(), CliError> {
+fn describe(session: &mut Session, place: &SecretPath, data: &Value) -> Result<(), CliError> {
     let metadata = &data["metadata"];
     let version = metadata["version"].as_u64().unwrap_or_default();
     let created = metadata["created_time"].as_str().unwrap_or("an unknown time");

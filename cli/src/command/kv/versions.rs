@@ -1,12 +1,12 @@
 //! `kv delete`, `undelete`, `destroy`, `rollback`: what becomes of versions.
 
 use clap::Args;
+use keyward_sdk::kv::Engine;
+use keyward_sdk::{Client, Method};
 use serde_json::{Value, json};
 
 use super::Name;
-use super::place::Engine;
 use super::value::written;
-use crate::client::{Client, Method};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
@@ -90,7 +90,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     let place = arguments.name.locate(&client)?.versioned()?;
     let read = client.plain();
     let current = read.get(&place.value(), &[])?.map_or(Value::Null, |answer| answer.body);
-    let Some(cas) = current["data"]["metadata"]["version"].as_u64() else { return Err(place.absent(None)) };
+    let Some(cas) = current["data"]["metadata"]["version"].as_u64() else { return Err(place.absent(None).into()) };
     let wanted = arguments.version.to_string();
     let old = read.get(&place.value(), &[("version", &wanted)])?.map_or(Value::Null, |answer| answer.body);
     let metadata = &old["data"]["metadata"];

@@ -14,16 +14,16 @@ use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use keyward_model::Id;
 use keyward_model::OsEntropy;
+use keyward_model::text::printable;
+use keyward_sdk::Client;
 use keyward_wire::fields::parse_bool;
 use reqwest::Url;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::method::Attempt;
-use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::printable;
 
 /// How long a person has to log in at the provider.
 const WAIT_MAX: Duration = Duration::from_secs(300);

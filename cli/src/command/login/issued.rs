@@ -1,11 +1,11 @@
 //! Methods whose credential somebody else issued: a JWT, a service account, a certificate, a session at an OIDC provider.
 
-use keyward_server::auth::kubernetes::pod;
+use keyward_model::text::pasted;
+use keyward_sdk::files::service_account_token;
 use serde_json::Value;
 
 use super::method::{Attempt, text};
 use crate::command::{Session, auth};
-use crate::env::pasted;
 use crate::error::CliError;
 use crate::input;
 
@@ -97,7 +97,7 @@ impl Method {
             let no_pod = |why| CliError::Local(format!("{why}; outside a pod, give the token as jwt=@FILE"));
             let token = match text(&mut members, "jwt")? {
                 Some(token) if in_view || is_sent => token,
-                None if name == "kubernetes" && is_sent => pod::token().map_err(no_pod)?.expose().clone(),
+                None if name == "kubernetes" && is_sent => service_account_token().map_err(no_pod)?.expose().clone(),
                 _ => input::hidden("jwt")?.to_string(),
             };
             members.insert("jwt".into(), pasted(&token).into());

@@ -1,10 +1,10 @@
 //! Login methods by name, and the request that each makes of what somebody gave.
 
+use keyward_model::text::pasted;
 use serde_json::{Map, Value};
 
 use super::issued;
 use crate::command::{Session, auth};
-use crate::env::pasted;
 use crate::error::CliError;
 use crate::input;
 

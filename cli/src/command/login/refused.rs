@@ -1,15 +1,16 @@
 //! Why a login failed, in one sentence for whoever tried it.
 
+use keyward_model::text::printable;
+use keyward_sdk::{Client, Error, Refusal};
+
 use super::method::{Attempt, is_known, offered};
-use crate::client::Client;
-use crate::error::{CliError, Refusal};
-use crate::output::printable;
+use crate::error::CliError;
 
 /// Says what `error` means for a login. Servers answer 403 to a name that is locked and to a method that they do not have, so
 /// that they are asked once more, without any secret, which of the two it is.
 pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> CliError {
     let CliError::Refused(refusal) = error else { return error };
-    if let Some(id) = &refusal.why.decision {
+    if let Some(id) = &refusal.details.decision {
         let hint = format!("an administrator sees why: `keyward authz explain {}`", printable(id));
         return CliError::Absent(format!("the login at `auth/{}/` was refused", attempt.mount), Some(hint));
     }
@@ -50,7 +51,7 @@ fn no_name(who: &str) -> CliError {
 
 /// Whether the server has the method. Without an answer it is taken to be there.
 fn exists(client: &Client, attempt: &Attempt) -> bool {
-    !matches!(client.get(&attempt.probe, &[]), Ok(None) | Err(CliError::Refused(Refusal { status: 403 | 404, .. })))
+    !matches!(client.get(&attempt.probe, &[]), Ok(None) | Err(Error::Refused(Refusal { status: 403 | 404, .. })))
 }
 
 fn no_method(client: &Client, attempt: &Attempt) -> CliError {

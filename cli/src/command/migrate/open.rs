@@ -3,42 +3,17 @@
 //! The file is opened here, so its unseal keys never reach the server. It is read twice: first the server only says what would
 //! happen, and after the question it happens.
 //!
-//! Reading order: `unlock` (from the file to a snapshot), `names` (where mounts and policies stand here), `thing`, `read` (from the
-//! snapshot to things), `rules` and `behind` (what is different here), `send`, `pass` (in which order), `report`.
+//! The import itself is in [`keyward_migrate`]; this module asks and prints.
 
 mod unlock;
-
-mod names;
-
-mod thing;
-
-mod read;
-
-mod rules;
-
-mod behind;
-
-mod send;
-
-mod pass;
-
-mod report;
 
 use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use keyward_model::Clock as _;
-use keyward_model::SystemClock;
-use keyward_server::import::{Begin, Hidden, Known, Source};
-use keyward_snapshot::Snapshot;
-use serde_json::json;
+use keyward_api::status::InitStatus;
+use keyward_migrate::{Import, Options, Reporter};
 
-use self::names::Names;
-use self::pass::Plan;
-use self::read::Reader;
-use self::report::Report;
-use self::send::Sender;
 use super::DIFFERENT;
 use crate::command::Session;
 use crate::command::operator::init::NewKeys;
@@ -99,7 +74,8 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         return Err(CliError::Usage("this command sends many requests; -dry-run shows what they would do".into()));
     }
     let client = session.client()?.plain();
-    let is_new = client.get("sys/init", &[])?.is_some_and(|answer| answer.body["initialized"] == json!(false));
+    let is_new =
+        client.get("sys/init", &[])?.is_some_and(|answer| answer.decode::<InitStatus>().initialized == Some(false));
     if is_new && !open.dry_run && session.output.field().is_some() {
         return Err(CliError::Usage(
             "the server is not initialised, and -field would hide its keys and its root token; nothing was changed\n\
@@ -108,23 +84,16 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         ));
     }
     let snapshot = unlock::open(session, open)?;
-    let mut sender = Sender::new((!is_new).then_some(client), &snapshot, &open.replace)?;
-    let known = sender.known()?;
-    check(&snapshot, &known, open)?;
-
-    let mut names = Names::new(&snapshot, &known, open)?;
-    let now = SystemClock.now();
-    while !names.settle(&pass::clashes(&sender, &Reader::new(&snapshot, &names, open, now))?)? {}
-    let reader = Reader::new(&snapshot, &names, open, now);
-    let (plan, mut planned) = Plan::make(session, &sender, &reader)?;
-    sender.check_replace()?;
-    let mut strangers = pass::strangers(&sender, &reader)?;
-    if strangers.remove("default") {
-        planned.warn("sys/policies/acl/default", "it was changed here, and imported tokens get what it allows".into());
-    }
-    names.refuse_strangers(&strangers)?;
-    rules::compare(&reader, &known, &mut planned)?;
-    behind::name(&reader, &mut planned)?;
+    let options = Options {
+        mount: open.mount.clone(),
+        policy: open.policy.clone(),
+        replace: open.replace.clone(),
+        root_tokens: open.root_tokens,
+        without_mfa: open.without_mfa,
+        partial: open.partial,
+        older: open.older,
+    };
+    let (mut import, planned) = Import::plan((!is_new).then_some(client), &snapshot, &options, session, ask_name)?;
 
     let is_table = session.output.format() == Format::Table && session.output.field().is_none();
     if is_table {
@@ -144,12 +113,9 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     let new_keys = is_new.then(|| NewKeys::make_and_show(session)).transpose()?;
     let result = (|| {
         if let Some(keys) = &new_keys {
-            sender.connect(session.client_with(Some(keys.unseal()?))?.plain());
+            import.connect(session.client_with(Some(keys.unseal()?))?.plain());
         }
-        let token_key = snapshot.token_hmac_key()?.map(Hidden);
-        let index = snapshot.about().raft_index.unwrap_or_default();
-        sender.begin(&Begin { source: Source { index, ..names.source() }, token_key })?;
-        plan.carry_out(session, &sender, &reader, &mut done)
+        import.apply(session, &mut done).map_err(CliError::from)
     })();
     session.output.progress("");
     if is_table && result.is_ok() {
@@ -174,29 +140,35 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     if done.needs_attention(&planned) { Err(CliError::Quiet(DIFFERENT)) } else { Ok(()) }
 }
 
-/// What somebody must have said that they want.
-fn check(snapshot: &Snapshot, known: &Known, open: &Open) -> Result<(), CliError> {
-    let last = known.source.as_ref().map_or(0, |source| source.index);
-    if let Some(index) = snapshot.about().raft_index.filter(|index| *index < last && !open.older) {
-        return Err(CliError::Server(format!(
-            "a later snapshot of this Vault was opened here (Raft index {last}; this one has {index}); nothing was changed\n\
-             this one would take back what came with that, and bring back tokens that were revoked since\n\
-             if that is what you want: -older"
-        )));
+/// Asks for another name, if a user is at the terminal.
+fn ask_name(conflict: &str) -> Result<String, CliError> {
+    if input::is_attended() { input::line(&format!("{conflict}\nanother name")) } else { Ok(String::new()) }
+}
+
+impl Reporter for Session {
+    fn progress(&mut self, text: &str) {
+        self.output.progress(text);
     }
-    let enforced = snapshot.mfa_enforcements().map(|found| Ok(found?.name)).collect::<Result<Vec<_>, CliError>>()?;
-    if !enforced.is_empty() && !open.without_mfa {
-        return Err(CliError::Server(format!(
-            "log-ins of this Vault need a second factor ({}), and Keyward has none; nothing was changed\n\
-             to let these people in without one: -without-mfa",
-            Report::some_of(&enforced)
-        )));
+
+    fn report(&mut self, text: &str) {
+        self.output.hint(text);
     }
-    Ok(())
+}
+
+impl From<keyward_migrate::Error> for CliError {
+    fn from(error: keyward_migrate::Error) -> Self {
+        use keyward_migrate::Error;
+        match error {
+            Error::Invalid(message) => Self::Usage(message),
+            Error::Snapshot(message) => Self::Local(message),
+            Error::Blocked(message) => Self::Server(message),
+            Error::Client(error) => error.into(),
+        }
+    }
 }
 
 impl From<keyward_snapshot::Error> for CliError {
     fn from(error: keyward_snapshot::Error) -> Self {
-        Self::Local(crate::output::printable(&error.to_string()))
+        keyward_migrate::Error::from(error).into()
     }
 }

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use keyward_model::text::printable;
+use keyward_sdk::Client;
 use keyward_server::backup::{self, BackupError, Summary, Totals};
 use serde_json::{Value, json};
 
 use super::destination::Settings;
-use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::printable;
 
 /// The route of backups.
 pub(super) const SNAPSHOT: &str = "sys/storage/raft/snapshot";

@@ -1,10 +1,10 @@
 //! The nodes of a cluster: who they are, how one comes in, how one goes.
 
 use clap::Args;
+use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
 use super::formats;
-use crate::client::Method;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::output::{Format, cell};

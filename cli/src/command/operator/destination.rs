@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use keyward_api::status::SealStatus;
 use keyward_model::SystemClock;
 use keyward_model::{Id, Timestamp};
+use keyward_sdk::Client;
 use keyward_server::backup::Summary;
 use keyward_server::config::Config;
 use keyward_server::destination::{Destination, EXTENSION, Location, Name};
 use tempfile::TempDir;
 
 use super::backup;
-use crate::client::Client;
 use crate::command::server::read_config;
 use crate::error::CliError;
 
@@ -103,7 +104,7 @@ impl Settings {
 
 /// The cluster of the server, if it answers and is unsealed.
 pub(super) fn cluster_of(client: &Client) -> Option<Id> {
-    Id::from_uuid(client.get("sys/seal-status", &[]).ok()??.body["cluster_id"].as_str()?)
+    Id::from_uuid(&client.get("sys/seal-status", &[]).ok()??.decode::<SealStatus>().cluster_id?)
 }
 
 /// A private temporary folder with room for `bytes`. `/var/tmp` is preferred to `/tmp`, which is often in memory.

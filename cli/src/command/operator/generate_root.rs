@@ -8,13 +8,13 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use clap::Args;
 use keyward_model::OsEntropy;
 use keyward_model::Secret;
+use keyward_sdk::{Client, Method};
 use keyward_server::core::token::random_text;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::seals::Seal;
 use super::unseal::key_file;
-use crate::client::{Client, Method};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
@@ -180,7 +180,7 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
                 CliError::Usage(format!("too little was given: {what}, {required} of them, one a line"))
             }),
         };
-        let given = key.and_then(|key| client.put(UPDATE, &json!({"key": key.as_str(), "nonce": begun["nonce"]})));
+        let given = key.and_then(|key| Ok(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": begun["nonce"]}))?));
         match given {
             Ok(answer) if answer.body["complete"] == json!(true) => {
                 let token = decode(&cell(&answer.body["encoded_token"]), otp.expose())?;

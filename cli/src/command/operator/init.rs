@@ -2,9 +2,9 @@
 
 use clap::Args;
 use keyward_model::Secret;
+use keyward_sdk::Client;
 use serde_json::{Map, Value, json};
 
-use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
@@ -42,7 +42,7 @@ fn status(session: &mut Session) -> Result<(), CliError> {
     let answer = match session.client()?.get("sys/init", &[]) {
         Ok(answer) => answer,
         Err(error) => {
-            session.output.hint(error.explain().trim_end());
+            session.output.hint(CliError::from(error).explain().trim_end());
             return Err(CliError::Quiet(1));
         }
     };

@@ -9,17 +9,15 @@ use std::time::Duration;
 use clap::Args;
 use keyward_model::Timestamp;
 use keyward_model::{OsEntropy, SystemClock};
+use keyward_sdk::{Client, Error, Fault, Setting, Target, Trust};
 use keyward_server::boot::BootError;
 use keyward_server::boot::recovery::{Other, Role, Stopped};
 use reqwest::Url;
 use serde_json::{Value, json};
 
-use crate::client::{Client, Target};
 use crate::command::{Session, server};
-use crate::env::Found;
-use crate::error::{CliError, Fault};
+use crate::error::CliError;
 use crate::input;
-use crate::tls::Trust;
 
 /// Time for another node to say whether it knows a leader, and to take a connection.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -130,7 +128,7 @@ fn reached_at(api: &str, node: &str) -> String {
 
 fn ask_api(address: String) -> Seen {
     let client = Client::new(Target {
-        address: Found { value: address, origin: "the state of this node".into() },
+        address: Setting { value: address, origin: "the state of this node".into() },
         trust: Trust::Anyone,
         identity: None,
         token: None,
@@ -142,12 +140,12 @@ fn ask_api(address: String) -> Seen {
         Ok(Some(answer)) if answer.body["leader_address"].as_str().is_some_and(|leader| !leader.is_empty()) => {
             Seen::HasLeader
         }
-        Err(CliError::Unreachable(why)) => match why.fault {
+        Err(Error::Unreachable(why)) => match why.fault {
             Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute => Seen::Silent,
             Fault::UnknownHost => Seen::Unasked,
             _ => Seen::Answers,
         },
-        Err(CliError::Usage(_) | CliError::Local(_)) => Seen::Unasked,
+        Err(Error::Invalid(_) | Error::Local(_)) => Seen::Unasked,
         // Somebody is there, whatever is wrong with what it said.
         Ok(_) | Err(_) => Seen::Answers,
     }

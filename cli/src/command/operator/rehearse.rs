@@ -8,6 +8,8 @@ use std::time::Instant;
 
 use clap::Args;
 use keyward_model::Id;
+use keyward_model::text::printable;
+use keyward_sdk::Client;
 use keyward_server::backup::{self as format, BackupError, Manifest, Summary};
 use keyward_server::config::{Config, SealKind};
 use keyward_server::destination::Name;
@@ -16,10 +18,9 @@ use serde_json::{Value, json};
 
 use super::backup::{self, keys};
 use super::destination::{self, Settings};
-use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::{Format, printable};
+use crate::output::Format;
 
 /// What to rehearse, and with which key.
 #[derive(Args, Debug)]
@@ -118,7 +119,8 @@ fn report(client: &Client, cluster: Option<Id>, result: &Value) -> Result<(), St
         own if own != cluster => Err(format!("this is no backup of the cluster at {}", client.base())),
         _ => {
             let sent = client.post("sys/backups/rehearsal", result);
-            sent.map(drop).map_err(|error| error.explain().trim_start_matches("error: ").trim_end().to_owned())
+            sent.map(drop)
+                .map_err(|error| CliError::from(error).explain().trim_start_matches("error: ").trim_end().to_owned())
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use clap::Args;
 use keyward_model::SecretBytes;
+use keyward_sdk::Error;
 use keyward_server::backup::Summary;
 use serde_json::{Value, json};
 
@@ -83,7 +84,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     let flags = [("revoke_tokens", arguments.revoke_tokens), ("unseal_later", arguments.unseal_later)];
     let query: Vec<_> = flags.iter().filter(|(_, set)| *set).map(|(name, _)| (*name, "true")).collect();
     let done = client.upload("sys/restore", &query, file, &keys).inspect_err(|error| {
-        if matches!(error, CliError::Unreachable(_)) {
+        if matches!(error, Error::Unreachable(_)) {
             session.output.hint(
                 "The restore was interrupted; it takes effect whole or not at all.\n\
                  Once the node runs, see `keyward status`: if it is not initialized, run this command again.",

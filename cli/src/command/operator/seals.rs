@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
+use keyward_sdk::Client;
+use keyward_sdk::time::pause;
 use serde_json::{Value, json};
 
 use super::rekey::{NewKeys, Proof, ceremony};
-use crate::client::{self, Client};
 use crate::command::Session;
 use crate::error::CliError;
 use crate::output::cell;
@@ -112,7 +113,7 @@ pub(super) fn read(client: &Client) -> Result<Value, CliError> {
 pub(super) fn await_key_files(session: &mut Session, client: &Client) {
     let mut waiting = None;
     for _ in 0..ROLLOUT_POLLS {
-        client::pause(ROLLOUT_PAUSE);
+        pause(ROLLOUT_PAUSE);
         // The change is made; a holder's token may lack the right to list the seals.
         waiting =
             read(client).map_or(Some("`keyward operator seals list` shows the progress.".into()), |s| pending(&s));

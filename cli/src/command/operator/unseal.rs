@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use keyward_sdk::Client;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::seals::Seal;
-use crate::client::Client;
 use crate::command::{Session, status};
 use crate::error::CliError;
 use crate::input;

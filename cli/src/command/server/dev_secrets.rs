@@ -50,7 +50,7 @@ impl DevSecrets {
     /// They cannot be read; the message says where they are wrong.
     pub(super) fn mount(&self, running: &Running) -> Result<(), CliError> {
         super::dev_client(running)?
-            .post("sys/mounts/dev", &json!({ "type": self.kind, "store": { "path": self.name } }))
-            .map(drop)
+            .post("sys/mounts/dev", &json!({ "type": self.kind, "store": { "path": self.name } }))?;
+        Ok(())
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_sdk::Method;
 use keyward_server::boot::{self, Dev, Running};
 use keyward_server::config::{self, Config, Tls};
 use keyward_server::{files, telemetry};
@@ -15,9 +16,9 @@ use tempfile::TempDir;
 
 use self::settings::Settings;
 use super::{DEV_FOLDER, dev_client, dev_config, memory_folder, say, sweep_left_over, until_stopped};
-use crate::client::{Method, quoted};
 use crate::env::{Environment, LocalServer};
 use crate::error::CliError;
+use crate::output::quoted;
 use crate::program::Program;
 
 /// What `storage "inmem"` needs of `/dev/shm`, which has only 64 MiB in many containers.
@@ -118,7 +119,7 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
 pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
     telemetry::start_at(match level.unwrap_or("info").to_lowercase().as_str() {
         // Only ours: libraries may log what they send.
-        "trace" | "debug" => "info,keyward_server=debug,keyward::command::agent=debug",
+        "trace" | "debug" => "info,keyward_server=debug,keyward_agent=debug",
         "info" | "notice" => "info",
         "warn" | "warning" => "warn",
         "err" | "error" => "error",
@@ -128,7 +129,7 @@ pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
 }
 
 /// An address as Go writes it: without a host it means all interfaces.
-pub(crate) fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
+fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
     config::address(&whole).map_err(|why| CliError::Server(format!("cannot listen on `{text}`: {why}")))
 }

@@ -1,5 +1,7 @@
 //! Roles and secret ids that come from a Vault. It kept only a keyed hash of each secret id, so the role brings that key.
 
+use keyward_api::import::Hidden;
+use keyward_api::import::content::{self, ROLE_KEY};
 use keyward_model::{Id, SecretBytes};
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
@@ -10,8 +12,6 @@ use super::secret_id::{Digest, SecretId};
 use crate::auth::text::check_name;
 use crate::core::import::{At, Given, Importer, Prepared, state_of, unknown_form, waits};
 use crate::core::refusal::Refusal;
-use crate::import::Hidden;
-use crate::import::content::{self, ROLE_KEY};
 
 pub(super) const IMPORTERS: &[Importer] = &[
     Importer {

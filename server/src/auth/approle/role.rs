@@ -1,5 +1,6 @@
 //! A role: what may log in with its id, and what tokens it gets. Data and rules, without rows.
 
+use keyward_api::import::Hidden;
 use keyward_model::Id;
 use keyward_wire::cidr::Cidr;
 use keyward_wire::fields::{Field, Input, Params};
@@ -10,7 +11,6 @@ use serde_json::{Map, Value, json};
 use crate::core::login::Settings;
 use crate::core::login::settings;
 use crate::core::refusal::Refusal;
-use crate::import::Hidden;
 
 /// What a write of a role declares beside the settings of its tokens.
 const OWN_FIELDS: [Field; 10] = [

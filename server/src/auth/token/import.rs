@@ -1,5 +1,6 @@
 //! Tokens that come from a Vault: they go on with their ends, uses, periods and family.
 
+use keyward_api::import::content;
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::sanitize_policies;
 use keyward_state::Draft;
@@ -7,7 +8,6 @@ use keyward_state::Draft;
 use crate::core::import::{At, Given, Importer, Prepared, id_of, mount_of, state_of, taken, unknown_form, waits};
 use crate::core::refusal::Refusal;
 use crate::core::token::{self, Origin, Token, TokenKind, imported};
-use crate::import::content;
 
 /// A token, by its accessor.
 pub(super) const TOKEN: Importer = Importer {

@@ -3,6 +3,7 @@
 //!
 //! The rows are in [`Table::Works`], under sealed names. Those of a mount's things go with the mount.
 
+use keyward_api::import::{Names, Outcome, Source};
 use keyward_crypto::Keyring;
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::error::{integrity, storage};
@@ -11,7 +12,6 @@ use sha2::{Digest as _, Sha256};
 
 use crate::core::app::Worker;
 use crate::core::refusal::Refusal;
-use crate::import::{Names, Outcome, Source};
 
 /// Names of one page.
 const PAGE_ROWS: usize = 1024;

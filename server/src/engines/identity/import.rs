@@ -1,5 +1,6 @@
 //! Entities, aliases and groups that come from a Vault. They keep their ids: tokens, templates and metadata name them so.
 
+use keyward_api::import::content;
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::{Columns, Draft};
 
@@ -8,7 +9,6 @@ use crate::core::import::{At, Given, Importer, Prepared, id_of, mount_of, state_
 use crate::core::refusal::Refusal;
 use crate::core::subjects::records::{Alias, Entity, Group, GroupAlias, GroupKind, Place};
 use crate::core::subjects::{above, change, rows, rules};
-use crate::import::content;
 
 /// Each membership is a thing of its own, so that one added there and one removed here do not conflict.
 pub(super) const IMPORTERS: &[Importer] = &[

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::import::content::{self, Author, Secret};
 use keyward_kv::{Attribution, Client, Deed, Imported, ImportedVersion};
 use keyward_model::Id;
 use sha2::{Digest as _, Sha256};
@@ -10,7 +11,6 @@ use sha2::{Digest as _, Sha256};
 use crate::core::import::{At, Given, Importer, Prepared, unknown_form};
 use crate::core::refusal::Refusal;
 use crate::engines::imported::{KV1, check_path, value};
-use crate::import::content::{self, Author, Secret};
 use crate::secrets::{Authors, ImportedRecord, Origin, SecretStore};
 
 /// A secret, by its path.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keyward_api::import::{Batch, Done, ITEMS_MAX, Outcome};
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_state::keys::Keys;
@@ -19,7 +20,6 @@ use crate::core::import::{At, Change, FORMAT, Given, Importer, Prepared, id_of, 
 use crate::core::mounts::{self, Mount};
 use crate::core::record::Facts;
 use crate::core::refusal::Refusal;
-use crate::import::{Batch, Done, ITEMS_MAX, Outcome};
 use crate::system::mounts::import::planned;
 
 /// Items of one command. WHY so few: all other writes wait while it is decided.
@@ -31,7 +31,7 @@ const NAME_BYTES_MAX: usize = 8192;
 /// Drops a command. No caller gets it.
 const DROPPED: Refusal = Refusal::AbsentSilent;
 
-type Item = crate::import::Item<Box<RawValue>>;
+type Item = keyward_api::import::Item<Box<RawValue>>;
 
 /// One request.
 struct Run<'a> {

@@ -1,5 +1,6 @@
 //! Mounts that come from a Vault, and the lifetimes of its token store.
 
+use keyward_api::import::content::{self, Lifetimes};
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_state::Draft;
 
@@ -16,7 +17,6 @@ use crate::core::mounts::{self, Mount, key_of};
 use crate::core::refusal::Refusal;
 use crate::core::subjects::rows::{self, Named};
 use crate::engines::{kv1, kv2};
-use crate::import::content::{self, Lifetimes};
 use crate::secrets::SecretStore;
 
 /// A mount, by its UUID at the source.
@@ -83,7 +83,7 @@ pub fn planned(worker: &Worker, given: &content::Mount) -> Result<Mount, Refusal
         lists,
         token_type: auth.then(|| enable::token_type(given.token_type.clone())),
         lockout,
-        kv: (!auth).then_some(given.kv),
+        kv: (!auth).then_some(given.kv.into()),
         closed: None,
         moves: Vec::new(),
         scheme: None,

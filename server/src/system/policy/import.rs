@@ -1,5 +1,6 @@
 //! ACL policies that come from a Vault.
 
+use keyward_api::import::content::Policy;
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::DEFAULT_POLICY;
 use keyward_state::Draft;
@@ -8,7 +9,6 @@ use super::write::NAME_BYTES_MAX;
 use crate::core::import::{At, Given, Importer, Prepared, state_of};
 use crate::core::policies::{self, Stored};
 use crate::core::refusal::Refusal;
-use crate::import::content::Policy;
 
 /// A policy, by the name that it has here.
 pub const POLICY: Importer = Importer {

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use keyward_sdk::Error;
 use keyward_server::core::references;
 use serde_json::{Value, json};
 
@@ -40,7 +41,7 @@ impl Names {
             return Ok(vec![secret.to_owned()]);
         }
         let told = session.client()?.post(RESOLVE, &json!({ "uri": secret })).inspect_err(|error| {
-            if matches!(error, CliError::Refused(refusal) if refusal.status == 403) {
+            if matches!(error, Error::Refused(refusal) if refusal.status == 403) {
                 session.output.hint(
                     "records name a secret by a keyed reference, and the server tells it only to those whose policy has \
                      `update` on `audit/resolve`",
@@ -79,7 +80,8 @@ impl Names {
         if refs.is_empty() && tokens.is_empty() {
             return;
         }
-        let told = session.client().and_then(|client| client.post(RESOLVE, &json!({ "refs": refs, "tokens": tokens })));
+        let told =
+            session.client().and_then(|client| Ok(client.post(RESOLVE, &json!({ "refs": refs, "tokens": tokens }))?));
         let data = match told {
             Ok(told) => told.body["data"].clone(),
             Err(error) => {

@@ -1,11 +1,11 @@
 //! A record in a table, and as JSON.
 
 use keyward_model::secret_uri;
+use keyward_model::text::printable;
 use keyward_server::core::references;
 use serde_json::{Value, json};
 
 use super::names::{self, Names};
-use crate::output::printable;
 
 const COLUMNS: usize = 7;
 const HEADERS: [&str; COLUMNS] = ["Time", "Node", "Who", "From", "Action", "What", "Outcome"];

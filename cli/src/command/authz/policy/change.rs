@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use clap::Args;
+use keyward_model::text::printable;
+use keyward_sdk::{Client, Error};
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::command::{Session, secret};
 use crate::error::CliError;
 use crate::input;
-use crate::output::{Format, printable};
+use crate::output::Format;
 
 /// What to do where the rules changed under a command that looks at them first.
 const AGAIN: &str = "run the command again: it shows what the change means now";
@@ -131,7 +132,7 @@ pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<()
         CliError::Absent(format!("there is no draft `{}`", arguments.id), Some(hint.into()))
     };
     let draft = match client.get(&format!("policies/drafts/{}", arguments.id), &[]) {
-        Err(CliError::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
+        Err(Error::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
         draft => draft?.ok_or_else(absent)?.body,
     };
     let found = validate(&client, &draft["changes"])?;
@@ -155,7 +156,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
             body[name] = value.as_str().into();
         }
     }
-    let answer = client.post("policies/rollback", &body).map_err(|error| explain(error, AGAIN))?;
+    let answer = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
     done(session, &answer.body)
 }
 
@@ -269,14 +270,14 @@ fn agree(question: &str) -> Result<(), CliError> {
 /// Makes a draft of what was checked, for the version that it was checked against.
 fn propose(client: &Client, changes: &Value, found: &Value) -> Result<String, CliError> {
     let body = json!({"changes": changes, "base_version": found["base_version"]});
-    let answer = client.post("policies/drafts", &body).map_err(|error| explain(error, AGAIN))?;
+    let answer = client.post("policies/drafts", &body).map_err(|error| explain(error.into(), AGAIN))?;
     let id = answer.body["id"].as_str().map(str::to_owned);
     id.ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
 }
 
 fn start(client: &Client, id: &str, given: &Consent, late: &str) -> Result<Value, CliError> {
     let path = format!("policies/drafts/{id}/activate");
-    let answer = client.post(&path, &json!({"force": given.force})).map_err(|error| explain(error, late))?;
+    let answer = client.post(&path, &json!({"force": given.force})).map_err(|error| explain(error.into(), late))?;
     Ok(answer.body)
 }
 

@@ -1,6 +1,7 @@
 //! `authz policy list` and `read`.
 
 use clap::Args;
+use keyward_sdk::Error;
 use serde_json::Value;
 
 use crate::command::Session;
@@ -74,7 +75,7 @@ pub(super) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliErr
         CliError::Absent(format!("there is no document `{name}`"), Some(hint.into()))
     };
     let answer = match session.client()?.plain().get(&format!("policies/documents/{name}"), &[]) {
-        Err(CliError::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
+        Err(Error::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
         answer => answer?.ok_or_else(absent)?.body,
     };
     if session.output.format() != Format::Table || session.output.field().is_some() {

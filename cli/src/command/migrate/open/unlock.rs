@@ -5,18 +5,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
+use keyward_api::transit::{DecryptRequest, Decrypted};
 use keyward_model::Secret;
+use keyward_model::text::{pasted, printable};
+use keyward_sdk::{Client, Setting, Target, Trust};
 use keyward_snapshot::{Seal, Sealed, Snapshot, check_key};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Open;
-use crate::client::{Client, Target};
 use crate::command::{Session, trim};
-use crate::env::{Found, pasted};
 use crate::error::CliError;
 use crate::input;
-use crate::output::printable;
-use crate::tls::Trust;
 
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -130,7 +129,7 @@ impl Transit {
             None => input::secret("token of the transit server")?,
         };
         let client = Client::new(Target {
-            address: Found { value: address.clone(), origin: "--transit-address".into() },
+            address: Setting { value: address.clone(), origin: "--transit-address".into() },
             trust: self.transit_ca_cert.clone().map_or(Trust::System, Trust::File),
             identity: None,
             token: Some(Secret::new(pasted(&token).to_owned())),
@@ -139,19 +138,17 @@ impl Transit {
             timeout: TRANSIT_TIMEOUT,
         })?;
         let path = format!("{}/decrypt/{key}", trim(&self.transit_mount));
-        let answer = client.post(&path, &json!({ "ciphertext": ciphertext })).map_err(|error| match error {
-            CliError::Refused(refusal) => CliError::Server(format!(
+        let answer = client.post(&path, &DecryptRequest { ciphertext }).map_err(|error| match error {
+            keyward_sdk::Error::Refused(refusal) => CliError::Server(format!(
                 "the transit server refused to decrypt the snapshot's key ({}): {}\n\
                  check -transit-key and -transit-mount, and that the token may update {path}",
                 refusal.status,
                 printable(&refusal.errors.join("; ").split_whitespace().collect::<Vec<_>>().join(" "))
             )),
-            other => other,
+            other => other.into(),
         })?;
-        let plaintext = answer.body["data"]["plaintext"].as_str();
-        Ok(Secret::new(
-            plaintext.ok_or(CliError::Unexpected("the transit server gave no plaintext".into()))?.to_owned(),
-        ))
+        let plaintext = answer.data::<Decrypted>().and_then(|data| data.plaintext);
+        Ok(plaintext.ok_or(CliError::Unexpected("the transit server gave no plaintext".into()))?.0)
     }
 }
 

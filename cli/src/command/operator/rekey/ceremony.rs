@@ -3,11 +3,11 @@
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
+use keyward_sdk::{Client, Error, Method};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::{Proof, Rekey};
-use crate::client::{Client, Method};
 use crate::command::Session;
 use crate::command::operator::seals::{self, Seal};
 use crate::command::operator::unseal::key_file;
@@ -145,7 +145,7 @@ fn send(session: &mut Session, client: &Client, path: &str, nonce: &Value, keys:
     let mut answer = Value::Null;
     for key in keys {
         let sent = client.put(path, &json!({ "key": key.as_str(), "nonce": nonce })).inspect_err(|error| {
-            if !matches!(error, CliError::Refused(refusal) if matches!(refusal.status, 400 | 403 | 429)) {
+            if !matches!(error, Error::Refused(refusal) if matches!(refusal.status, 400 | 403 | 429)) {
                 session.output.hint(
                     "The change may have been made. Keep the old and the new keys until `keyward operator seals check` \
                      accepts one of them.\n\

@@ -3,9 +3,9 @@
 //! A setting without a counterpart is a warning. One that protects data or connections is an error if it cannot be honoured.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use keyward_agent::config_files;
 use keyward_policy::text::{Setting, settings};
 use keyward_server::config::{Config, SealKind, Tls};
 use keyward_server::core::mounts::SYSTEM_LEASE_S;
@@ -25,7 +25,7 @@ impl Settings {
     pub(super) fn read(paths: &[PathBuf]) -> Result<Self, CliError> {
         let mut all: Vec<Setting> = Vec::new();
         for path in paths {
-            for file in files_of(path).map_err(|error| CliError::file(path, "cannot read", &error))? {
+            for file in config_files(path).map_err(|error| CliError::file(path, "cannot read", &error))? {
                 let text = files::read_text(&file).map_err(|error| CliError::file(&file, "cannot read", &error))?;
                 let found = settings(&text).map_err(|why| CliError::Server(format!("{}: {why}", file.display())))?;
                 let first = all.last().map_or(0, |last| last.block + 1);
@@ -185,15 +185,4 @@ fn host_and_port(name: &str, url: &str) -> Result<String, CliError> {
     let found =
         url.parse::<Url>().ok().and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port_or_known_default()?)));
     found.map_or_else(|| refuse(&format!("`{name}` must be a URL like https://HOST:PORT, without templates")), Ok)
-}
-
-/// The file itself, or the `.hcl` and `.json` files of a folder in the order of their names.
-pub(crate) fn files_of(path: &Path) -> std::io::Result<Vec<PathBuf>> {
-    if !path.is_dir() {
-        return Ok(vec![path.to_owned()]);
-    }
-    let mut found = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
-    found.retain(|file| file.extension().is_some_and(|end| end == "hcl" || end == "json"));
-    found.sort();
-    Ok(found)
 }

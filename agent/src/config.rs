@@ -1,0 +1,220 @@
+//! The configuration of Vault's agent. Each part of the agent reads its own blocks.
+//!
+//! A setting without a counterpart is a warning. One that protects something is an error if it cannot be honoured.
+
+mod block;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use keyward_policy::text::{Entry, entries};
+use keyward_sdk::{Error, Setting, files};
+
+pub(super) use self::block::Block;
+use super::method::CertFiles;
+use super::proxy::{self, Lending};
+use super::template::Templates;
+use super::token::AutoAuth;
+
+/// Where users and groups have their names.
+pub(super) const USERS: &str = "/etc/passwd";
+pub(super) const GROUPS: &str = "/etc/group";
+
+/// Settings of the block `vault`, and the variables that go before them.
+const CONNECTION: [(&str, &str); 8] = [
+    ("address", "ADDR"),
+    ("ca_cert", "CACERT"),
+    ("ca_path", "CAPATH"),
+    ("client_cert", "CLIENT_CERT"),
+    ("client_key", "CLIENT_KEY"),
+    ("tls_server_name", "TLS_SERVER_NAME"),
+    ("tls_skip_verify", "SKIP_VERIFY"),
+    ("namespace", "NAMESPACE"),
+];
+
+/// The configuration of an agent.
+pub struct Config {
+    /// How to reach the server, by the names of the variables.
+    pub connection: Vec<(&'static str, Setting)>,
+    pub(super) auth: Option<AutoAuth>,
+    pub(super) templates: Templates,
+    pub(super) proxy: proxy::Settings,
+    pub(super) exit_after_auth: bool,
+    pub(super) pid_file: Option<PathBuf>,
+    /// The setting `log_level`.
+    pub log_level: Option<String>,
+    /// Warnings about ignored or risky settings, for the log.
+    pub warnings: Vec<String>,
+}
+
+impl Config {
+    /// Reads files and folders as one configuration. `exit_after_auth` is the flag.
+    ///
+    /// # Errors
+    /// A file cannot be read, or a setting cannot be honoured.
+    pub fn read(paths: &[PathBuf], exit_after_auth: bool) -> Result<Self, Error> {
+        let mut all = Vec::new();
+        for path in paths {
+            for file in config_files(path).map_err(|error| Error::file(path, "cannot read", &error))? {
+                let text = files::read_text(&file).map_err(|error| Error::file(&file, "cannot read", &error))?;
+                // Also inside of a template, the editor's line ends are not the application's.
+                let found = entries(&text.replace("\r\n", "\n"));
+                all.extend(found.map_err(|why| Error::Invalid(format!("{}: {why}", file.display())))?);
+            }
+        }
+        Self::of(all, exit_after_auth)
+    }
+
+    /// The TLS files of the auth method, if it is `cert`.
+    pub fn cert_files(&self) -> Option<&CertFiles> {
+        self.auth.as_ref()?.method.cert_files()
+    }
+
+    fn of(entries: Vec<(String, Entry)>, exit_after_auth: bool) -> Result<Self, Error> {
+        let warnings = Rc::default();
+        let mut top = Block::top(entries, &warnings);
+        top.refuse(&["exec", "env_template"], "`keyward run` starts a program with secrets in its environment")?;
+        let exit_after_auth = top.flag("exit_after_auth")?.unwrap_or(false) || exit_after_auth;
+        let mut vault = top.block("vault")?;
+        let mut connection = Vec::new();
+        for (name, variable) in CONNECTION {
+            connection
+                .extend(vault.text(name)?.map(|value| (variable, Setting { value, origin: format!("vault.{name}") })));
+        }
+        let auth =
+            top.has("auto_auth").then(|| AutoAuth::read(top.block("auto_auth")?, exit_after_auth)).transpose()?;
+        if let Some(value) = auth.as_ref().and_then(|auth| auth.namespace.clone()) {
+            connection.push(("NAMESPACE", Setting { value, origin: "auto_auth.method.namespace".into() }));
+        }
+        let mut config = Self {
+            connection,
+            auth,
+            templates: Templates::read(&mut top, vault.block("retry")?, exit_after_auth)?,
+            proxy: proxy::Settings::read(&mut top)?,
+            exit_after_auth,
+            pid_file: top.path("pid_file")?,
+            log_level: top.text("log_level")?,
+            warnings: Vec::new(),
+        };
+        config.check().map_err(Error::Invalid)?;
+        drop((top, vault));
+        config.warnings = warnings.take().into_iter().collect();
+        Ok(config)
+    }
+
+    /// Whether the blocks fit together.
+    fn check(&self) -> Result<(), String> {
+        let lends = self.proxy.lending != Lending::Never;
+        let Some(auth) = &self.auth else {
+            return match () {
+                () if lends || self.exit_after_auth || !self.templates.all.is_empty() => {
+                    Err("`template`, `use_auto_auth_token` and `exit_after_auth` need an `auto_auth` block".into())
+                }
+                () if self.proxy.listeners.is_empty() => {
+                    Err("the configuration has no `auto_auth` and no `listener`".into())
+                }
+                () => Ok(()),
+            };
+        };
+        let files = auth.sinks.iter().chain(self.templates.all.iter().map(|template| &template.destination));
+        let mut paths: Vec<_> = files.map(|file| &file.path).collect();
+        if paths.is_empty() && !lends {
+            return Err(
+                "nothing uses the token of `auto_auth`: add a `template`, a `sink` or `use_auto_auth_token`".into()
+            );
+        }
+        paths.sort();
+        match paths.windows(2).find(|pair| pair[0] == pair[1]) {
+            Some(pair) => Err(format!("`{}` is the destination of two blocks", pair[0].display())),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The file itself, or the `.hcl` and `.json` files of a folder in the order of their names.
+///
+/// # Errors
+/// The folder cannot be read.
+pub fn config_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut found = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
+    found.retain(|file| file.extension().is_some_and(|end| end == "hcl" || end == "json"));
+    found.sort();
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const METHOD: &str = r#"method "token_file" { config = { token_file_path = "t" } }"#;
+
+    fn read(text: &str) -> Result<Config, String> {
+        Config::of(entries(text).unwrap(), false).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn labels_types_and_json_say_the_same() {
+        for text in [
+            r#"auto_auth { method "token_file" { config = { token_file_path = "t" } }
+                 sink "file" { config = { path = "a", mode = 0600 } }  sink { type = "file" config { path = "b" } } }
+               listener "unix" { address = "s" }  cache {}  telemetry { token = "hunter2" }"#,
+            r#"{"auto_auth": {"method": {"type": "token_file", "config": {"token_file_path": "t"}},
+                 "sink": [{"type": "file", "config": {"path": "a", "mode": 384}}, {"type": "file", "config": {"path": "b"}}]},
+                "listener": [{"type": "unix", "address": "s"}], "cache": {}, "telemetry": {"token": "hunter2"}}"#,
+            r#"{"auto_auth": {"method": [{"token_file": {"config": {"token_file_path": "t"}}}],
+                 "sinks": [{"sink": {"type": "file", "config": {"path": "a", "mode": "600"}}}, {"sink": {"file": {"config": {"path": "b"}}}}]},
+                "listener": {"unix": {"address": "s"}}, "cache": [{}], "telemetry": {"token": "hunter2"}}"#,
+        ] {
+            let config = read(text).unwrap();
+            let sinks = config.auth.unwrap().sinks;
+            let sinks: Vec<_> = sinks.iter().map(|sink| (sink.path.to_str().unwrap(), sink.access.mode)).collect();
+            assert_eq!(sinks, [("a", Some(0o600)), ("b", None)], "{text}");
+            assert!(config.proxy.listeners.len() == 1 && config.proxy.max_stale.is_some(), "{text}");
+            assert_eq!(config.warnings, ["the setting `telemetry` is ignored"]);
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_honoured_is_refused() {
+        let template = |more: &str| format!(r#"template {{ destination = "d" contents = "c" {more} }}"#);
+        for (auth, rest, message) in [
+            (
+                r#"sink "file" { wrap_ttl = "5m" config = { path = "a" } }"#,
+                String::new(),
+                "sink.wrap_ttl` is not supported",
+            ),
+            (
+                r#"sink "file" { dh_type = "curve25519" config = { path = "a" } }"#,
+                String::new(),
+                "sink.dh_type` is not",
+            ),
+            (r#"sink "file" { config = { path = "d" } }"#, template(""), "destination of two blocks"),
+            (METHOD, template(""), "exactly one `method`"),
+            ("", String::new(), "nothing uses the token"),
+            ("", template("perms = 440"), "`template.perms` must be a file mode"),
+            ("", template("perms = 400"), "`template.perms` must be a file mode"),
+            ("", template("perms = 644"), "`template.perms` must be a file mode"),
+            ("", template(r#"user = "no such user""#), "a name in /etc/passwd"),
+            ("", template(r#"source = "s""#), "either `source` or `contents`"),
+            ("", template(r#"sandbox_path = "/a""#), "`template.sandbox_path` is not supported"),
+            ("", r#"template { destination = "d" contents = "{{ if }" }"#.into(), "1:"),
+            ("", r#"exec { command = ["app"] }"#.into(), "keyward run"),
+            ("", r#"listener "tcp" { address = "127.0.0.1:0" }"#.into(), "`tls_disable = true`"),
+            (
+                "",
+                r#"listener "unix" { address = "s" tls_require_and_verify_client_cert = true }"#.into(),
+                "is not supported",
+            ),
+            ("", r#"api_proxy { use_auto_auth_token = "yes" }"#.into(), "true, false or \"force\""),
+            ("", r#"api_proxy { use_auto_auth_token = true }"#.into(), "needs a `listener`"),
+            ("", r#"cache { max_stale = "25h" }"#.into(), "at most 24h"),
+        ] {
+            let refusal = read(&format!("auto_auth {{\n{METHOD}\n{auth}\n}}\n{rest}")).err().unwrap_or_default();
+            assert!(refusal.contains(message), "{auth}{rest}: {refusal}");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! A block of the configuration, from which settings are taken by their type. What is left over is named in a warning.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use keyward_policy::text::Entry;
+use keyward_sdk::Error;
+use keyward_wire::duration;
+
+pub(crate) struct Block {
+    /// The names of the blocks around it and its own, each with a dot behind it.
+    prefix: String,
+    entries: Vec<(String, Entry)>,
+    warnings: Rc<RefCell<BTreeSet<String>>>,
+}
+
+impl Block {
+    /// The top of a configuration. The warnings are complete when all blocks are dropped.
+    pub(super) fn top(entries: Vec<(String, Entry)>, warnings: &Rc<RefCell<BTreeSet<String>>>) -> Self {
+        Self { prefix: String::new(), entries, warnings: Rc::clone(warnings) }
+    }
+
+    /// An error about a setting. It never has the value, which may be a credential.
+    pub(crate) fn wrong(&self, name: &str, why: &str) -> Error {
+        Error::Invalid(format!("the setting `{}{name}` {why}", self.prefix))
+    }
+
+    pub(crate) fn warn(&self, warning: String) {
+        self.warnings.borrow_mut().insert(warning);
+    }
+
+    /// Refuses settings that would protect something, unless they are off.
+    pub(crate) fn refuse(&mut self, names: &[&str], why: &str) -> Result<(), Error> {
+        let is_off = |entry: &Entry| matches!(entry, Entry::Text(text) | Entry::Number(text) if ["", "false", "0"].contains(&text.as_str()));
+        match names.iter().find(|name| !self.take(name).iter().all(is_off)) {
+            Some(name) => Err(self.wrong(name, &format!("is not supported: {why}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Takes all values of a key, with lists unpacked.
+    fn take(&mut self, name: &str) -> Vec<Entry> {
+        let taken = self.entries.extract_if(.., |(key, _)| key.eq_ignore_ascii_case(name));
+        taken.flat_map(|(_, entry)| if let Entry::List(entries) = entry { entries } else { vec![entry] }).collect()
+    }
+
+    /// Each block of this name.
+    pub(crate) fn blocks(&mut self, name: &str) -> Result<Vec<Self>, Error> {
+        let taken = self.take(name);
+        let block = |entry| match entry {
+            Entry::Block(entries) => {
+                Ok(Self { prefix: format!("{}{name}.", self.prefix), entries, warnings: Rc::clone(&self.warnings) })
+            }
+            _ => Err(self.wrong(name, "must be a block")),
+        };
+        taken.into_iter().map(block).collect()
+    }
+
+    /// All blocks of this name as one; an empty one if there is none.
+    pub(crate) fn block(&mut self, name: &str) -> Result<Self, Error> {
+        let entries = self.blocks(name)?.iter_mut().flat_map(|block| std::mem::take(&mut block.entries)).collect();
+        Ok(Self { prefix: format!("{}{name}.", self.prefix), entries, warnings: Rc::clone(&self.warnings) })
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.entries.iter().any(|(key, _)| key.eq_ignore_ascii_case(name))
+    }
+
+    /// The type of a block, which is its label or its setting `type`.
+    pub(crate) fn kind(&mut self) -> Result<String, Error> {
+        if let [(label, Entry::Block(_))] = self.entries.as_slice()
+            && label != "config"
+        {
+            let label = label.clone();
+            self.entries = std::mem::take(&mut self.block(&label)?.entries);
+            return Ok(self.text("type")?.unwrap_or(label).to_lowercase());
+        }
+        Ok(self.required("type")?.to_lowercase())
+    }
+
+    /// A text, or a list of them.
+    pub(crate) fn texts(&mut self, name: &str) -> Result<Vec<String>, Error> {
+        let taken = self.take(name);
+        let text = |entry| match entry {
+            Entry::Text(text) | Entry::Number(text) => Ok(text),
+            _ => Err(self.wrong(name, "must be a text")),
+        };
+        taken.into_iter().map(text).collect()
+    }
+
+    /// If several files have it, the last one counts.
+    pub(crate) fn text(&mut self, name: &str) -> Result<Option<String>, Error> {
+        Ok(self.texts(name)?.pop().filter(|text| !text.is_empty()))
+    }
+
+    pub(crate) fn required(&mut self, name: &str) -> Result<String, Error> {
+        self.text(name)?.ok_or_else(|| self.wrong(name, "is missing"))
+    }
+
+    pub(crate) fn path(&mut self, name: &str) -> Result<Option<PathBuf>, Error> {
+        Ok(self.text(name)?.map(PathBuf::from))
+    }
+
+    pub(crate) fn flag(&mut self, name: &str) -> Result<Option<bool>, Error> {
+        match self.text(name)?.map(|text| text.to_lowercase()).as_deref() {
+            None => Ok(None),
+            Some("true" | "t" | "1") => Ok(Some(true)),
+            Some("false" | "f" | "0") => Ok(Some(false)),
+            Some(_) => Err(self.wrong(name, "must be true or false")),
+        }
+    }
+
+    /// Zero is as if it were not set.
+    pub(crate) fn duration(&mut self, name: &str) -> Result<Option<Duration>, Error> {
+        let Some(text) = self.text(name)? else { return Ok(None) };
+        let nanos = duration::parse(&text).ok().and_then(|nanos| u64::try_from(nanos).ok());
+        let nanos = nanos.ok_or_else(|| self.wrong(name, "must be a time like \"30s\" or \"5m\""))?;
+        Ok(Some(Duration::from_nanos(nanos)).filter(|time| !time.is_zero()))
+    }
+
+    /// A text is octal. A number is octal with a leading zero and decimal without, as JSON needs it.
+    pub(crate) fn mode(&mut self, name: &str) -> Result<Option<u32>, Error> {
+        let mode = match self.take(name).pop() {
+            None => return Ok(None),
+            Some(Entry::Number(text)) if !text.starts_with('0') => text.parse().ok(),
+            Some(Entry::Number(text) | Entry::Text(text)) => u32::from_str_radix(&text, 8).ok(),
+            Some(_) => None,
+        };
+        // `400` and `440` without the zero are 0620 and 0670, which nobody means.
+        let is_meant = |mode: &u32| {
+            let is_sound = |bits: u32| bits & !(mode >> 6) == 0 && (bits == 0 || bits & 4 != 0);
+            (0o400..=0o777).contains(mode) && is_sound(mode >> 3 & 7) && is_sound(mode & 7)
+        };
+        mode.filter(is_meant).map(Some).ok_or_else(|| self.wrong(name, "must be a file mode like \"0640\""))
+    }
+
+    /// The id of a user or group, given under one of `names` as a number or as a name in `table`.
+    pub(crate) fn id(&mut self, names: &[&str], table: &str) -> Result<Option<u32>, Error> {
+        let Some(name) = names.iter().find(|name| self.has(name)) else { return Ok(None) };
+        let Some(text) = self.text(name)? else { return Ok(None) };
+        let listed = || {
+            let lines = fs::read_to_string(table).ok()?;
+            lines.lines().find_map(|line| line.strip_prefix(&text)?.strip_prefix(':')?.split(':').nth(1)?.parse().ok())
+        };
+        let id = text.parse().ok().or_else(listed).filter(|id| *id != u32::MAX);
+        id.map(Some).ok_or_else(|| self.wrong(name, &format!("must be a number, or a name in {table}")))
+    }
+}
+
+impl Drop for Block {
+    fn drop(&mut self) {
+        for (name, _) in &self.entries {
+            self.warn(format!("the setting `{}{}` is ignored", self.prefix, keyward_model::text::printable(name)));
+        }
+    }
+}

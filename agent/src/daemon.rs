@@ -1,0 +1,121 @@
+//! Starts the parts of the agent, and waits for its end.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::{fs, thread};
+
+use keyward_sdk::{Client, Error};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use crate::state::{Change, Progress, State};
+use crate::{Config, Explain, events, file, proxy, template, token};
+
+/// An agent that is ready to run.
+pub struct Agent {
+    /// The configuration.
+    pub config: Config,
+    /// A client for the server, without a token.
+    pub client: Client,
+    /// The client that logs in. It differs from `client` by the files of [`Config::cert_files`].
+    pub login_client: Client,
+    /// Describes errors for the log.
+    pub explain: Explain,
+    /// Called once, when the token and all files are written.
+    pub on_ready: fn(),
+}
+
+impl Agent {
+    /// Runs until a signal, or until the work of `exit_after_auth` is done.
+    ///
+    /// # Errors
+    /// The configuration cannot be honoured, or it says to give up after a failure.
+    pub fn run(self) -> Result<(), Error> {
+        let Self { config, client, login_client, explain, on_ready } = self;
+        let address = &client.target().address;
+        tracing::info!("the server is {} (from {})", address.value, address.origin);
+
+        let local = |error| Error::Local(format!("cannot start the agent: {error}"));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(local)?;
+        let entered = runtime.enter();
+        let [terminate, interrupt, hangup] =
+            [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal);
+        let signals = [terminate.map_err(local)?, interrupt.map_err(local)?, hangup.map_err(local)?];
+        drop(entered);
+
+        let (state, inboxes) = State::new(config.proxy.max_stale, explain);
+        let mut leftovers = Leftovers::default();
+        proxy::start(runtime.handle(), &state, &client, config.proxy, &mut leftovers.0)?;
+        if let Some(path) = config.pid_file {
+            let written = fs::write(&path, std::process::id().to_string());
+            written.map_err(|error| Error::file(&path, "cannot write", &error))?;
+            leftovers.0.push(path);
+        }
+        let mut awaited = Vec::new();
+        if let Some(auth) = config.auth {
+            awaited = vec![Progress::SinksWritten, Progress::FilesWritten, Progress::CommandsRun];
+            if !config.exit_after_auth && (!config.templates.all.is_empty() || state.cache.is_some()) {
+                spawn(&state, events::listen);
+            }
+            spawn(&state, move |state| token::keep(state, auth, &login_client, &inboxes.doubts));
+            spawn(&state, move |state| template::keep(state, &config.templates, &inboxes.changes));
+        }
+        let ended =
+            runtime.block_on(attend(&state, signals, inboxes.progress, awaited, config.exit_after_auth, on_ready));
+        file::stop_writing();
+        runtime.shutdown_background();
+        ended
+    }
+}
+
+/// Files that are removed when the agent ends.
+#[derive(Default)]
+struct Leftovers(Vec<PathBuf>);
+
+impl Drop for Leftovers {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|path| drop(fs::remove_file(path)));
+    }
+}
+
+pub(crate) fn spawn(state: &Arc<State>, work: impl FnOnce(&State) + Send + 'static) {
+    let state = Arc::clone(state);
+    thread::spawn(move || work(&state));
+}
+
+/// Waits for the end, and calls `on_ready` when the files are there.
+async fn attend(
+    state: &State,
+    [mut terminate, mut interrupt, mut hangup]: [Signal; 3],
+    mut progress: UnboundedReceiver<Result<Progress, Error>>,
+    mut awaited: Vec<Progress>,
+    exit_after_auth: bool,
+    on_ready: fn(),
+) -> Result<(), Error> {
+    let mut is_ready = false;
+    loop {
+        // Not after the commands: `systemctl reload` of a unit that waits for this one would wait for ever.
+        if !is_ready && awaited.iter().all(|step| *step == Progress::CommandsRun) {
+            is_ready = true;
+            tracing::info!("the agent is ready");
+            on_ready();
+        }
+        if exit_after_auth && awaited.is_empty() {
+            return Ok(());
+        }
+        tokio::select! {
+            Some(step) = progress.recv() => {
+                let step = step?;
+                awaited.retain(|other| *other != step);
+            }
+            _ = hangup.recv() => {
+                state.doubt_token();
+                state.changed(Change::All);
+            }
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => break,
+        }
+    }
+    // Whoever waits for the files must not take this for success.
+    if exit_after_auth { Err(Error::Local("stopped before everything was written".into())) } else { Ok(()) }
+}

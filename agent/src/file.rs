@@ -1,0 +1,113 @@
+//! Files with secrets: replaced in one step, and never readable by more users than their settings say.
+
+use std::fs::{self, Metadata, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use keyward_sdk::Error;
+use zeroize::Zeroizing;
+
+use super::state::lock;
+
+/// The mode of a new file whose settings have none.
+const MODE: u32 = 0o640;
+
+/// Held while a temporary file exists, so that the agent's end leaves none behind; true after that end.
+static STOPPED: Mutex<bool> = Mutex::new(false);
+
+/// Mode and owner as far as the configuration names them.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Access {
+    pub(super) mode: Option<u32>,
+    pub(super) user: Option<u32>,
+    pub(super) group: Option<u32>,
+}
+
+/// A file that the agent keeps.
+pub(super) struct Destination {
+    pub(super) path: PathBuf,
+    pub(super) access: Access,
+    pub(super) creates_folders: bool,
+}
+
+impl Destination {
+    /// Gives the file this content and its access, and returns whether it had to be replaced for that.
+    pub(super) fn write(&self, content: &[u8]) -> Result<bool, Error> {
+        self.replace(content).map_err(|error| Error::file(&self.path, "cannot write", &error))
+    }
+
+    fn replace(&self, content: &[u8]) -> io::Result<bool> {
+        let stopped = lock(&STOPPED);
+        if *stopped {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        if self.creates_folders {
+            fs::DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
+        }
+        let old = self.old(folder)?;
+        let Access { mode, user, group } = self.access;
+        let mode = mode.or(old.as_ref().map(|old| old.mode() & 0o777)).unwrap_or(MODE);
+        let is_same = |old: &Metadata| {
+            (mode, user.unwrap_or(old.uid()), group.unwrap_or(old.gid())) == (old.mode() & 0o777, old.uid(), old.gid())
+                && old.len() == content.len() as u64
+                && fs::read(&self.path).map(Zeroizing::new).is_ok_and(|old| *old == content)
+        };
+        if old.as_ref().is_some_and(is_same) {
+            return Ok(false);
+        }
+        let mut fresh = tempfile::Builder::new().prefix(".keyward-").tempfile_in(folder)?;
+        if let Some(old) = old {
+            // As far as this user may.
+            fchown(&fresh, None, Some(old.gid())).ok();
+            fchown(&fresh, Some(old.uid()), None).ok();
+        }
+        if user.is_some() || group.is_some() {
+            fchown(&fresh, user, group)?;
+        }
+        fresh.write_all(content)?;
+        fresh.as_file().set_permissions(Permissions::from_mode(mode))?;
+        fresh.as_file().sync_all()?;
+        fresh.persist(&self.path)?;
+        Ok(true)
+    }
+
+    /// The file that is there, if its mode and owner can be believed: in a folder like `/tmp`, anybody may have put it there.
+    fn old(&self, folder: &Path) -> io::Result<Option<Metadata>> {
+        let is_open = fs::metadata(folder)?.mode() & 0o002 != 0;
+        let Ok(old) = fs::symlink_metadata(&self.path) else { return Ok(None) };
+        if !old.is_file() && !old.is_symlink() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let is_ours = old.uid() == self.access.user.unwrap_or(rustix::process::geteuid().as_raw());
+        Ok(Some(old).filter(|old| old.is_file() && (is_ours || !is_open)))
+    }
+}
+
+/// Waits for the file that is being written, and lets no other begin.
+pub(super) fn stop_writing() {
+    *lock(&STOPPED) = true;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_keeps_its_mode_and_a_link_is_not_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, other) = (folder.path().join("a"), folder.path().join("other"));
+        let mut file = Destination { path: path.clone(), access: Access::default(), creates_folders: false };
+        let mode = || fs::symlink_metadata(&path).unwrap().mode() & 0o777;
+        fs::write(&other, "1").unwrap();
+        std::os::unix::fs::symlink(&other, &path).unwrap();
+        assert_eq!((file.write(b"2").unwrap(), mode(), fs::read(&other).unwrap()), (true, MODE, b"1".to_vec()));
+        fs::set_permissions(&path, Permissions::from_mode(0o400)).unwrap();
+        assert_eq!((file.write(b"2").unwrap(), file.write(b"3").unwrap(), mode()), (false, true, 0o400));
+        file.access.mode = Some(0o600);
+        assert_eq!((file.write(b"3").unwrap(), mode()), (true, 0o600));
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
+    }
+}

@@ -1,0 +1,235 @@
+//! One log-in. Credentials are read from their files each time.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use keyward_api::Hidden;
+use keyward_api::auth::{Auth, Credentials, NewSecretId};
+use keyward_model::Secret;
+use keyward_model::text::pasted;
+use keyward_sdk::{Client, Error, files};
+
+use super::config::Block;
+use crate::describe;
+
+/// The longest file with a credential.
+const CREDENTIAL_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) struct Method {
+    /// Where it is mounted, with `auth/`.
+    mount: String,
+    kind: Kind,
+}
+
+/// The PEM files that the method `cert` names. They replace those of the connection for the login.
+pub struct CertFiles {
+    /// The CA of the server.
+    pub ca: Option<String>,
+    /// The client certificate.
+    pub certificate: Option<String>,
+    /// Its private key.
+    pub key: Option<String>,
+}
+
+enum Kind {
+    AppRole {
+        role_id: Credential,
+        secret_id: Option<Credential>,
+        wrapping: Option<Wrapping>,
+    },
+    /// Also Kubernetes, which without a file takes the pod's token.
+    Jwt {
+        role: Option<String>,
+        jwt: Option<Credential>,
+    },
+    Cert {
+        name: Option<String>,
+        files: CertFiles,
+    },
+    Userpass {
+        username: String,
+        password: Credential,
+    },
+    TokenFile(Credential),
+}
+
+impl Method {
+    /// Reads a `method` block.
+    pub(super) fn read(method: &mut Block) -> Result<Self, Error> {
+        let name = method.kind()?;
+        let mount =
+            method.text("mount_path")?.map_or_else(|| format!("auth/{name}"), |path| path.trim_matches('/').to_owned());
+        let mount = if mount.starts_with("auth/") { mount } else { format!("auth/{mount}") };
+        let config = &mut method.block("config")?;
+        let kind = match name.as_str() {
+            "approle" => {
+                let removes = config.flag("remove_secret_id_file_after_reading")?.unwrap_or(true);
+                Kind::AppRole {
+                    role_id: Credential::at(config.required("role_id_file_path")?),
+                    secret_id: config
+                        .text("secret_id_file_path")?
+                        .map(|path| Credential { removes, ..Credential::at(path) }),
+                    wrapping: config
+                        .text("secret_id_response_wrapping_path")?
+                        .map(|path| Wrapping { path, opened: None }),
+                }
+            }
+            "kubernetes" => {
+                Kind::Jwt { role: Some(config.required("role")?), jwt: config.text("token_path")?.map(Credential::at) }
+            }
+            "jwt" => {
+                let removes = config.flag("remove_jwt_after_reading")?.unwrap_or(true);
+                let follows_links = config.flag("remove_jwt_follows_symlinks")?.unwrap_or(false);
+                let jwt = Credential { removes, follows_links, ..Credential::at(config.required("path")?) };
+                Kind::Jwt { role: config.text("role")?, jwt: Some(jwt) }
+            }
+            "cert" => {
+                // The files are read for each log-in anyway.
+                config.flag("reload")?;
+                let (certificate, key) = (config.text("client_cert")?, config.text("client_key")?);
+                Kind::Cert {
+                    name: config.text("name")?,
+                    files: CertFiles { ca: config.text("ca_cert")?, certificate, key },
+                }
+            }
+            "userpass" => {
+                let removes = config.flag("remove_password_after_reading")?.unwrap_or(false);
+                let password = Credential { removes, ..Credential::at(config.required("password_file_path")?) };
+                Kind::Userpass { username: config.required("username")?, password }
+            }
+            "token_file" => Kind::TokenFile(Credential::at(config.required("token_file_path")?)),
+            _ => return Err(method.wrong("type", "must be approle, kubernetes, jwt, cert, userpass or token_file")),
+        };
+        Ok(Self { mount, kind })
+    }
+
+    pub(super) fn cert_files(&self) -> Option<&CertFiles> {
+        if let Kind::Cert { files, .. } = &self.kind { Some(files) } else { None }
+    }
+
+    /// Logs in, and gives the `auth` of the answer.
+    pub(super) fn log_in(&mut self, client: &Client) -> Result<Auth, Error> {
+        let (credentials, used) = match &mut self.kind {
+            Kind::AppRole { role_id, secret_id: file, wrapping } => {
+                let role_id = Hidden(role_id.word()?);
+                let secret_id = match (file.as_mut().map(Credential::word).transpose()?, wrapping) {
+                    (Some(token), Some(wrapping)) => Some(wrapping.open(client, token)?),
+                    (id, _) => id.map(Hidden),
+                };
+                (Credentials::AppRole { role_id, secret_id }, file.as_ref())
+            }
+            Kind::Jwt { role, jwt } => {
+                let pod_token = || files::service_account_token().map_err(Error::Local);
+                let token = jwt.as_mut().map_or_else(pod_token, Credential::word)?;
+                (Credentials::Jwt { role: role.clone(), jwt: Hidden(token) }, jwt.as_ref())
+            }
+            Kind::Cert { name, .. } => (Credentials::Cert { name: name.clone() }, None),
+            Kind::Userpass { username, password: file } => {
+                // A password may begin or end with a blank.
+                let password = Hidden::new(file.text()?.trim_end_matches(['\r', '\n']));
+                (Credentials::Userpass { username: username.clone(), password }, Some(&*file))
+            }
+            Kind::TokenFile(file) => return look_up(client, file.word()?),
+        };
+        let auth = client.login(&self.mount, &credentials)?;
+        // Only now: an agent that is restarted before the server answers still finds the file.
+        used.into_iter().for_each(Credential::remove);
+        Ok(auth)
+    }
+
+    /// Whether somebody has put another token into the file of `token_file`.
+    pub(super) fn has_other_token(&mut self, token: &Secret<String>) -> bool {
+        let Kind::TokenFile(file) = &mut self.kind else { return false };
+        file.word().is_ok_and(|found| found.expose() != token.expose())
+    }
+}
+
+/// What the server knows of a token, in the shape of a log-in.
+fn look_up(client: &Client, token: Secret<String>) -> Result<Auth, Error> {
+    let info = client.with_token(&token)?.lookup_self()?;
+    let ttl_s = info.limits().ttl_s.ok_or_else(|| Error::Unexpected("the token has no `ttl`".into()))?;
+    Ok(Auth {
+        client_token: Some(Hidden(token)),
+        lease_duration: Some(ttl_s),
+        renewable: info.renewable,
+        num_uses: info.num_uses,
+        ..Auth::default()
+    })
+}
+
+/// A file with a credential. While the file is missing or empty, what it held last counts.
+struct Credential {
+    path: PathBuf,
+    removes: bool,
+    follows_links: bool,
+    last: Option<Secret<String>>,
+}
+
+impl Credential {
+    fn at(path: String) -> Self {
+        Self { path: path.into(), removes: false, follows_links: false, last: None }
+    }
+
+    fn text(&mut self) -> Result<&str, Error> {
+        match read(&self.path) {
+            Ok(text) => Ok(self.last.insert(text).expose()),
+            Err(error) => match &self.last {
+                Some(last) => Ok(last.expose()),
+                None => Err(Error::file(&self.path, "cannot read", &error)),
+            },
+        }
+    }
+
+    /// The text without blanks around it.
+    fn word(&mut self) -> Result<Secret<String>, Error> {
+        Ok(Secret::new(pasted(self.text()?).to_owned()))
+    }
+
+    /// Removes the file if that is wanted, unless it has the next credential already.
+    fn remove(&self) {
+        let is_used = |text: Secret<String>| self.last.as_ref().is_some_and(|last| last.expose() == text.expose());
+        if !self.removes || !read(&self.path).is_ok_and(is_used) {
+            return;
+        }
+        let path = if self.follows_links { fs::canonicalize(&self.path) } else { Ok(self.path.clone()) };
+        if let Err(error) = path.and_then(fs::remove_file) {
+            tracing::warn!("{}", describe::line(&Error::file(&self.path, "cannot remove", &error)));
+        }
+    }
+}
+
+fn read(path: &Path) -> io::Result<Secret<String>> {
+    let found = fs::metadata(path)?;
+    if !found.is_file() || found.len() > CREDENTIAL_BYTES_MAX {
+        return Err(io::Error::other("it is not a regular file of at most 1 MiB"));
+    }
+    let text = Secret::new(files::read_text(path)?);
+    if pasted(text.expose()).is_empty() { Err(io::Error::other("it is empty")) } else { Ok(text) }
+}
+
+/// A secret id that comes wrapped.
+struct Wrapping {
+    /// The request that must have made the wrapping token.
+    path: String,
+    /// The last token, which opens only once, and what was in it.
+    opened: Option<(Secret<String>, Hidden)>,
+}
+
+impl Wrapping {
+    fn open(&mut self, client: &Client, token: Secret<String>) -> Result<Hidden, Error> {
+        if let Some((_, id)) = self.opened.as_ref().filter(|(opened, _)| opened.expose() == token.expose()) {
+            return Ok(id.clone());
+        }
+        let made_by = client.lookup_wrapping(&token)?.creation_path;
+        if made_by != self.path.trim_matches('/') {
+            return Err(Error::Local(format!(
+                "the wrapping token was made by `{made_by}`, not by `{}`: somebody may have replaced it",
+                self.path
+            )));
+        }
+        let id = client.unwrap_response(&token)?.data::<NewSecretId>().and_then(|data| data.secret_id);
+        let id = id.ok_or_else(|| Error::Unexpected("the wrapping token holds no secret id".into()))?;
+        self.opened = Some((token, id.clone()));
+        Ok(id)
+    }
+}

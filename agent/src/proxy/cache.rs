@@ -1,0 +1,284 @@
+//! Answers that are kept for an outage, each for the token that got it. No I/O; the time is an argument.
+//!
+//! Only tokens whose end and unlimited uses were seen in an answer have any. To look a strange token up would take one of
+//! its uses. Everything is in memory, and the allocator wipes what is dropped.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{HeaderMap, HeaderName};
+use hyper::http::request::Parts;
+use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_api::token::TokenLimits;
+use keyward_model::Secret;
+use sha2::{Digest as _, Sha256};
+
+use crate::state::Change;
+
+pub(super) const ANSWER_BYTES_MAX: usize = 1 << 20;
+const ANSWERS_MAX: usize = 4096;
+const BYTES_MAX: usize = 32 << 20;
+const TOKENS_MAX: usize = 256;
+const TARGET_BYTES_MAX: usize = 2048;
+/// The server rounds lifetimes to seconds.
+const ROUNDING: Duration = Duration::from_secs(1);
+
+/// The hash of a token, so that the time of a search says nothing about it.
+type TokenId = [u8; 32];
+
+pub(crate) struct Cache {
+    max_stale: Duration,
+    tokens: BTreeMap<TokenId, Known>,
+    slots: BTreeMap<(TokenId, Key), Slot>,
+    /// The number of the last slot.
+    serial: u64,
+}
+
+struct Known {
+    secret: Secret<String>,
+    ends: Duration,
+    used: Duration,
+}
+
+/// A request that may be cached.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    /// Below `/v1/`; that of a list ends in a slash.
+    pub(super) path: String,
+    query: String,
+}
+
+struct Slot {
+    serial: u64,
+    /// When the request was sent whose answer this is.
+    asked: Duration,
+    body: Option<Bytes>,
+}
+
+/// The slot of a request that is on its way. If the slot is forgotten meanwhile, the answer is not kept.
+pub(super) struct Ticket {
+    at: (TokenId, Key),
+    serial: u64,
+}
+
+impl Key {
+    /// `None` unless it is a plain read of a secret.
+    pub(super) fn of(head: &Parts, path: &str, headers: &HeaderMap) -> Option<Self> {
+        // Grants, proofs, wrapping, namespaces, and whatever else changes what a request means.
+        let is_special = |name: &HeaderName| {
+            let name = name.as_str();
+            !["x-vault-token", "x-vault-request"].contains(&name)
+                && (name == "dpop"
+                    || ["keyward-", "x-keyward-", "x-vault-"].iter().any(|start| name.starts_with(start)))
+        };
+        let tokens = headers.get_all("x-vault-token").iter().chain(headers.get_all("authorization")).count();
+        let is_secret =
+            !["", "auth", "sys", "identity"].contains(&path.split('/').next()?) || path.starts_with(MOUNT_LOOKUP);
+        let query = head.uri.query().unwrap_or_default();
+        let is_list = head.method == "LIST" || query.split('&').any(|pair| pair == "list=true" || pair == "list=1");
+        let is_read = head.method == "GET" || head.method == "LIST";
+        // A read of a path with a slash at its end must not pass for a list.
+        let is_short = path.len() + query.len() <= TARGET_BYTES_MAX
+            && (is_list || !path.ends_with('/') || path.starts_with(MOUNT_LOOKUP));
+        let path = if is_list { format!("{}/", path.trim_end_matches('/')) } else { path.to_owned() };
+        (is_read && is_secret && is_short && tokens == 1 && !headers.keys().any(is_special))
+            .then(|| Self { path, query: query.to_owned() })
+    }
+}
+
+impl Cache {
+    pub(crate) const fn new(max_stale: Duration) -> Self {
+        Self { max_stale, tokens: BTreeMap::new(), slots: BTreeMap::new(), serial: 0 }
+    }
+
+    /// Notes what a log-in, a renewal or a look-up, sent at `asked`, says about a token.
+    pub(crate) fn admit(&mut self, token: &Secret<String>, limits: TokenLimits, asked: Duration) {
+        let Some(seconds) = limits.ttl_s.filter(|_| limits.num_uses == Some(0)) else {
+            return self.forget_token(token);
+        };
+        let lifetime = Duration::from_secs(seconds).checked_sub(ROUNDING).unwrap_or(Duration::MAX);
+        if self.tokens.len() >= TOKENS_MAX && !self.tokens.contains_key(&id(token)) {
+            let idlest = self.tokens.iter().min_by_key(|(_, known)| known.used).map(|(id, _)| *id);
+            self.tokens.retain(|id, _| Some(*id) != idlest);
+            self.slots.retain(|(id, _), _| Some(*id) != idlest);
+        }
+        let (secret, ends) = (Secret::new(token.expose().clone()), asked.saturating_add(lifetime));
+        self.tokens.insert(id(token), Known { secret, ends, used: asked });
+    }
+
+    /// Makes room for the answer to a request, if the token may have one.
+    pub(super) fn begin(&mut self, token: &Secret<String>, key: Key, now: Duration) -> Option<Ticket> {
+        let at = (id(token), key);
+        self.tokens.get_mut(&at.0)?.used = now;
+        if !self.slots.contains_key(&at) {
+            if self.slots.len() >= ANSWERS_MAX {
+                self.evict();
+            }
+            self.serial += 1;
+            self.slots.insert(at.clone(), Slot { serial: self.serial, asked: now, body: None });
+        }
+        Some(Ticket { serial: self.slots.get(&at)?.serial, at })
+    }
+
+    pub(super) fn put(&mut self, ticket: &Ticket, body: &[u8], asked: Duration) {
+        let slot = self.slots.get_mut(&ticket.at).filter(|slot| slot.serial == ticket.serial && slot.asked <= asked);
+        let Some(slot) = slot else { return };
+        (slot.body, slot.asked) = (Some(Bytes::copy_from_slice(body)), asked);
+        while self.slots.values().filter_map(|slot| slot.body.as_ref()).map(Bytes::len).sum::<usize>() > BYTES_MAX {
+            self.evict();
+        }
+    }
+
+    /// The answer and its age, if it may still be given.
+    pub(super) fn get(&self, ticket: &Ticket, now: Duration) -> Option<(Bytes, Duration)> {
+        let (known, slot) = (self.tokens.get(&ticket.at.0)?, self.slots.get(&ticket.at)?);
+        let age = now.saturating_sub(slot.asked);
+        Some((slot.body.clone()?, age)).filter(|_| now < known.ends && age < self.max_stale)
+    }
+
+    pub(super) fn remove(&mut self, ticket: &Ticket) {
+        self.slots.remove(&ticket.at);
+    }
+
+    /// Drops the answers that a change concerns, of all tokens.
+    pub(crate) fn forget(&mut self, change: &Change) {
+        self.slots.retain(|(_, key), _| !change.concerns(&key.path));
+    }
+
+    pub(super) fn forget_answers(&mut self, token: &Secret<String>) {
+        self.forget_paths(token, |_| true);
+    }
+
+    pub(super) fn forget_paths(&mut self, token: &Secret<String>, is_lost: impl Fn(&str) -> bool) {
+        let token = id(token);
+        self.slots.retain(|(id, key), _| *id != token || !is_lost(&key.path));
+    }
+
+    pub(crate) fn forget_token(&mut self, token: &Secret<String>) {
+        self.forget_answers(token);
+        self.tokens.remove(&id(token));
+    }
+
+    /// Drops what is too old, and gives each token that has answers with their paths.
+    pub(super) fn sweep(&mut self, now: Duration) -> Vec<(Secret<String>, Vec<String>)> {
+        let Self { tokens, slots, max_stale, .. } = self;
+        tokens.retain(|_, known| now < known.ends);
+        slots.retain(|(id, _), slot| tokens.contains_key(id) && now.saturating_sub(slot.asked) < *max_stale);
+        let mut paths = BTreeMap::<_, Vec<_>>::new();
+        slots.keys().for_each(|(id, key)| paths.entry(id).or_default().push(key.path.clone()));
+        paths
+            .into_iter()
+            .filter_map(|(id, paths)| Some((Secret::new(tokens.get(id)?.secret.expose().clone()), paths)))
+            .collect()
+    }
+
+    fn evict(&mut self) {
+        if let Some(oldest) = self.slots.iter().min_by_key(|(_, slot)| slot.asked).map(|(at, _)| at.clone()) {
+            self.slots.remove(&oldest);
+        }
+    }
+}
+
+fn id(token: &Secret<String>) -> TokenId {
+    Sha256::digest(token.expose()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_api::auth::Auth;
+    use keyward_api::decode;
+    use keyward_api::token::TokenInfo;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
+    }
+
+    fn key(path: &str) -> Key {
+        Key { path: path.into(), query: String::new() }
+    }
+
+    fn limits(about: &Value) -> TokenLimits {
+        if about.get("ttl").is_some() { decode::<TokenInfo>(about).limits() } else { decode::<Auth>(about).limits() }
+    }
+
+    fn cache_with(about: &Value) -> (Cache, Secret<String>) {
+        let (mut cache, token) = (Cache::new(at(300)), Secret::new("t".to_owned()));
+        cache.admit(&token, limits(about), at(0));
+        (cache, token)
+    }
+
+    #[test]
+    fn an_answer_ends_with_its_age_or_its_token() {
+        for (about, last) in [
+            (json!({ "lease_duration": 0, "num_uses": 0 }), 299),
+            (json!({ "lease_duration": 60, "num_uses": 0 }), 58),
+            (json!({ "ttl": 10, "expire_time": "soon", "num_uses": 0 }), 8),
+        ] {
+            let (mut cache, token) = cache_with(&about);
+            let ticket = cache.begin(&token, key("a/b"), at(0)).unwrap();
+            cache.put(&ticket, b"x", at(0));
+            assert!(cache.get(&ticket, at(last)).is_some() && cache.get(&ticket, at(last + 1)).is_none(), "{about}");
+            assert!(cache.sweep(at(last + 1)).is_empty() && cache.slots.is_empty());
+        }
+    }
+
+    #[test]
+    fn strange_and_counted_tokens_have_no_answers() {
+        for about in [json!({ "lease_duration": 60, "num_uses": 2 }), json!({ "lease_duration": 60 }), Value::Null] {
+            let (mut cache, token) = cache_with(&about);
+            assert!(cache.begin(&token, key("a/b"), at(0)).is_none(), "{about}");
+        }
+    }
+
+    #[test]
+    fn an_answer_that_a_revocation_overtook_is_not_kept() {
+        let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
+        let slow = cache.begin(&token, key("a/b"), at(0)).unwrap();
+        cache.forget_answers(&token);
+        let later = cache.begin(&token, key("a/b"), at(0)).unwrap();
+        cache.put(&slow, b"x", at(0));
+        assert!(cache.get(&later, at(1)).is_none());
+    }
+
+    #[test]
+    fn the_oldest_make_room() {
+        let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
+        for n in 0..40 {
+            let ticket = cache.begin(&token, key(&format!("a/{n}")), at(n)).unwrap();
+            cache.put(&ticket, &vec![0; ANSWER_BYTES_MAX], at(n));
+        }
+        assert_eq!(cache.slots.values().map(|slot| slot.asked).min(), Some(at(8)));
+        (0..=ANSWERS_MAX - 32).for_each(|n| drop(cache.begin(&token, key(&format!("b/{n}")), at(50))));
+        assert_eq!(cache.slots.len(), ANSWERS_MAX);
+        for n in 0..TOKENS_MAX {
+            cache.admit(&Secret::new(n.to_string()), limits(&json!({ "lease_duration": 0, "num_uses": 0 })), at(60));
+        }
+        assert_eq!((cache.tokens.len(), cache.slots.len()), (TOKENS_MAX, 0));
+    }
+
+    #[test]
+    fn only_plain_reads_have_a_key() {
+        for (method, path, header, has_key) in [
+            ("GET", "secret/data/a", "accept", true),
+            ("LIST", "secret/metadata", "x-vault-request", true),
+            ("GET", "sys/internal/ui/mounts/secret/a", "accept", true),
+            ("GET", "secret/metadata/", "accept", false),
+            ("PUT", "secret/data/a", "accept", false),
+            ("GET", "auth/token/lookup-self", "accept", false),
+            ("GET", "sys/health", "accept", false),
+            ("GET", "secret/data/a", "keyward-grant", false),
+            ("GET", "secret/data/a", "dpop", false),
+            ("GET", "secret/data/a", "x-vault-wrap-ttl", false),
+            ("GET", "secret/data/a", "x-vault-namespace", false),
+            ("GET", "secret/data/a", "authorization", false),
+        ] {
+            let request = hyper::Request::builder().method(method).header("x-vault-token", "t").header(header, "1");
+            let (head, ()) = request.body(()).unwrap().into_parts();
+            assert_eq!(Key::of(&head, path, &head.headers).is_some(), has_key, "{method} {path} {header}");
+        }
+    }
+}

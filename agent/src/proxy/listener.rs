@@ -1,0 +1,184 @@
+//! Sockets: Unix or TCP, with or without TLS.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, chown};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use keyward_sdk::Error;
+use rustls::ServerConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UnixListener, UnixSocket};
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
+
+use super::request::{Door, answer};
+use super::{Lending, Proxy};
+use crate::config::{Block, GROUPS, USERS};
+use crate::file::Access;
+
+/// Connections of one listener. Further ones wait.
+const CONNECTIONS_MAX: usize = 256;
+/// How long a connection may be silent before a request.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+const SOCKET_MODE: u32 = 0o600;
+
+pub(crate) struct Listener {
+    address: Address,
+    /// The files of certificate and key.
+    tls: Option<(PathBuf, PathBuf)>,
+    door: Door,
+}
+
+enum Address {
+    Unix(PathBuf, Access),
+    Tcp(SocketAddr),
+}
+
+enum Bound {
+    Unix(UnixListener),
+    Tcp(TcpListener),
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Listener {
+    /// `None` for a listener that is not for requests.
+    pub(super) fn read(mut block: Block, lending: Lending) -> Result<Option<Self>, Error> {
+        let kind = block.kind()?;
+        if block.text("role")?.is_some_and(|role| role != "default") {
+            block.warn("a `listener` with a `role` is not opened: the agent has no metrics".into());
+            return Ok(None);
+        }
+        block.refuse(&["tls_require_and_verify_client_cert"], "use a Unix socket and its mode")?;
+        if block.text("tls_min_version")?.as_deref() == Some("tls13") {
+            return Err(block.wrong("tls_min_version", "is not supported: the agent accepts TLS 1.2 and 1.3"));
+        }
+        let text = block.required("address")?;
+        let address = match kind.as_str() {
+            "unix" => {
+                let (user, group) = (block.id(&["socket_user"], USERS)?, block.id(&["socket_group"], GROUPS)?);
+                let access = Access { mode: block.mode("socket_mode")?, user, group };
+                Address::Unix(text.strip_prefix("unix://").unwrap_or(&text).into(), access)
+            }
+            "tcp" => Address::Tcp(socket(&text)?),
+            _ => return Err(block.wrong("type", "must be `unix` or `tcp`")),
+        };
+        let tls = match (block.flag("tls_disable")?, block.path("tls_cert_file")?, block.path("tls_key_file")?) {
+            (Some(true), ..) => None,
+            (_, Some(certificate), Some(key)) => Some((certificate, key)),
+            (None, None, None) if kind == "unix" => None,
+            _ => return Err(block.wrong("tls_cert_file", "and `tls_key_file` are needed, or `tls_disable = true`")),
+        };
+        let is_loopback = matches!(address, Address::Tcp(address) if address.ip().is_loopback());
+        if kind == "tcp" && !is_loopback && lending != Lending::Never {
+            block.warn(format!("whoever reaches {text} over the network has the rights of the agent's token"));
+        }
+        let needs_header = block.flag("require_request_header")?.unwrap_or(false);
+        let door = Door { needs_header, needs_local_host: is_loopback && tls.is_none() };
+        Ok(Some(Self { address, tls, door }))
+    }
+
+    /// Listens from now on. The path of a Unix socket is added to `made`.
+    pub(super) fn start(self, proxy: &Arc<Proxy>, made: &mut Vec<PathBuf>) -> Result<(), Error> {
+        let tls = self.tls.as_ref().map(acceptor).transpose().map_err(Error::Local)?;
+        let bound = match &self.address {
+            Address::Unix(path, access) => {
+                let bound = bind(path, *access, made).map_err(|error| Error::file(path, "cannot listen on", &error))?;
+                tracing::info!("listening on {}", path.display());
+                Bound::Unix(bound)
+            }
+            Address::Tcp(address) => {
+                let bound = std::net::TcpListener::bind(address).and_then(|bound| {
+                    bound.set_nonblocking(true)?;
+                    tracing::info!("listening on {}", bound.local_addr()?);
+                    TcpListener::from_std(bound)
+                });
+                Bound::Tcp(bound.map_err(|error| Error::Local(format!("cannot listen on {address}: {error}")))?)
+            }
+        };
+        tokio::spawn(self.accept(bound, tls, Arc::clone(proxy)));
+        Ok(())
+    }
+
+    async fn accept(self, bound: Bound, mut tls: Option<TlsAcceptor>, proxy: Arc<Proxy>) {
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+            let accepted: io::Result<Box<dyn Stream>> = match &bound {
+                Bound::Unix(bound) => bound.accept().await.map(|(stream, _)| Box::new(stream) as _),
+                Bound::Tcp(bound) => bound.accept().await.map(|(stream, _)| {
+                    stream.set_nodelay(true).ok();
+                    Box::new(stream) as _
+                }),
+            };
+            let Ok(stream) = accepted.inspect_err(|error| tracing::warn!("cannot accept a connection: {error}")) else {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                continue;
+            };
+            // A renewed certificate counts at once, a half-written one not at all.
+            tls = self.tls.as_ref().and_then(|files| acceptor(files).ok()).or(tls);
+            let served = serve(stream, tls.clone(), Arc::clone(&proxy), self.door);
+            tokio::spawn(async move {
+                served.await;
+                drop(place);
+            });
+        }
+    }
+}
+
+async fn serve(mut stream: Box<dyn Stream>, tls: Option<TlsAcceptor>, proxy: Arc<Proxy>, door: Door) {
+    if let Some(tls) = tls {
+        let Ok(Ok(secured)) = tokio::time::timeout(IDLE_MAX, tls.accept(stream)).await else { return };
+        stream = Box::new(secured);
+    }
+    let service = service_fn(|request| answer(Arc::clone(&proxy), door, request));
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX);
+    builder.serve_connection(TokioIo::new(stream), service).await.ok();
+}
+
+/// Resolves an address as Go writes it: without a host it means all interfaces. IPv4 is preferred, because clients look for
+/// `localhost` there.
+fn socket(text: &str) -> Result<SocketAddr, Error> {
+    let invalid = |why: &str| Error::Invalid(format!("cannot listen on `{text}`: {why}"));
+    let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
+    let found = whole
+        .to_socket_addrs()
+        .map_err(|error| invalid(&format!("not an address and port like 127.0.0.1:8200: {error}")))?;
+    found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| invalid("the name has no address"))
+}
+
+/// Nobody can connect before the socket has its mode.
+fn bind(path: &Path, access: Access, made: &mut Vec<PathBuf>) -> io::Result<UnixListener> {
+    let is_socket = fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
+    let is_dead = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+    if is_socket && std::os::unix::net::UnixStream::connect(path).is_err_and(is_dead) {
+        fs::remove_file(path)?;
+    }
+    let socket = UnixSocket::new_stream()?;
+    socket.bind(path)?;
+    made.push(path.to_owned());
+    fs::set_permissions(path, Permissions::from_mode(access.mode.unwrap_or(SOCKET_MODE)))?;
+    if access.user.is_some() || access.group.is_some() {
+        chown(path, access.user, access.group)?;
+    }
+    socket.listen(1024)
+}
+
+fn acceptor((certificate, key): &(PathBuf, PathBuf)) -> Result<TlsAcceptor, String> {
+    let unusable = |path: &Path, error: &dyn std::fmt::Display| format!("cannot use `{}`: {error}", path.display());
+    let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let chain = chain.map_err(|error| unusable(certificate, &error))?;
+    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?;
+    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, private);
+    Ok(Arc::new(config.map_err(|error| unusable(certificate, &error))?).into())
+}

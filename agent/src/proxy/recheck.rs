@@ -1,0 +1,55 @@
+//! Asks the server whether the tokens in the cache may still read what it holds for them.
+//!
+//! Without this, a token that was revoked and has not asked since would be answered in the next outage.
+
+use std::time::Duration;
+
+use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_model::Secret;
+use keyward_sdk::time::{now, pause};
+use keyward_sdk::{Client, Error};
+
+use crate::state::State;
+
+const RECHECK_EVERY: Duration = Duration::from_secs(5);
+/// Paths in one request.
+const PATHS_MAX: usize = 64;
+
+pub(super) fn keep(state: &State, client: &Client) {
+    loop {
+        pause(RECHECK_EVERY);
+        for (token, paths) in state.with_cache(|cache| cache.sweep(now())).unwrap_or_default() {
+            match recheck(state, client, &token, &paths) {
+                Ok(()) => {}
+                Err(Error::Unreachable(_)) => break,
+                Err(Error::Refused(refusal))
+                    if matches!(refusal.status, 502..=504) && !refusal.errors.concat().contains("sealed") => {}
+                Err(_) => {
+                    state.with_cache(|cache| cache.forget_answers(&token));
+                    tracing::debug!("dropped the cached answers of a token that the server does not confirm");
+                }
+            }
+        }
+    }
+}
+
+fn recheck(state: &State, client: &Client, token: &Secret<String>, paths: &[String]) -> Result<(), Error> {
+    let client = client.with_token(token)?;
+    let asked = now();
+    let limits = client.lookup_self()?.limits();
+    state.with_cache(|cache| cache.admit(token, limits, asked));
+    let paths: Vec<_> = paths.iter().map(String::as_str).filter(|path| !path.starts_with(MOUNT_LOOKUP)).collect();
+    for paths in paths.chunks(PATHS_MAX) {
+        let capabilities = client.capabilities(paths)?;
+        let lost: Vec<_> = paths.iter().copied().filter(|path| !capabilities.allows(path, needed_for(path))).collect();
+        if !lost.is_empty() {
+            state.with_cache(|cache| cache.forget_paths(token, |path| lost.contains(&path)));
+            tracing::debug!("dropped {} cached answers that their token may not read any more", lost.len());
+        }
+    }
+    Ok(())
+}
+
+fn needed_for(path: &str) -> &'static str {
+    if path.ends_with('/') { "list" } else { "read" }
+}

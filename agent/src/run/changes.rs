@@ -1,0 +1,74 @@
+//! Threads that keep the values current: one reads them, one listens for events, one renews the token.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use keyward_api::events::{ChangeEvent, EventKind};
+use keyward_api::renewal::{Lease, RenewAfter};
+use keyward_sdk::renewal::Renewer;
+use keyward_sdk::time::{Backoff, pause};
+use keyward_sdk::{Client, Error};
+
+use super::mapping::Mapping;
+use super::supervisor::Event;
+use super::values::Values;
+
+/// How often the values are read without an event: other servers, and changes made directly in other stores, have none.
+const POLL_EVERY: Duration = Duration::from_secs(60);
+/// The pause after a temporary failure.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Changes within this time of the first one cause one restart.
+const DEBOUNCE: Duration = Duration::from_millis(250);
+
+/// Sends the values to the supervisor whenever they may have changed.
+pub(super) fn watch(client: Client, mappings: Vec<Mapping>, supervisor: SyncSender<Event>) {
+    let (wake, woken) = sync_channel(1);
+    let secrets = mappings.iter().map(|mapping| mapping.secret.clone()).collect();
+    let (listener, renewer) = (client.plain(), client.plain());
+    thread::spawn(move || listen(&listener, &secrets, &wake));
+    thread::spawn(move || renew(&renewer));
+    thread::spawn(move || {
+        let mut wait = POLL_EVERY;
+        loop {
+            woken.recv_timeout(wait).ok();
+            pause(DEBOUNCE);
+            woken.try_recv().ok();
+            let values = Values::read(&client, &mappings);
+            wait = if values.as_ref().is_err_and(Error::is_transient) { RETRY_AFTER } else { POLL_EVERY };
+            if supervisor.send(Event::Read(values)).is_err() {
+                return;
+            }
+        }
+    });
+}
+
+fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
+    let concerns = |event: ChangeEvent| {
+        event.kind == EventKind::Resync
+            || event.secret().is_some_and(|uri| secrets.contains(&format!("{}/{}", uri.mount(), uri.stored_path())))
+    };
+    let mut wait = RETRY_AFTER;
+    loop {
+        if let Ok(stream) = client.events(&[], None) {
+            wait = RETRY_AFTER;
+            // A change before the stream began has no event in it.
+            wake.try_send(()).ok();
+            for event in stream {
+                if event.change().is_some_and(concerns) {
+                    wake.try_send(()).ok();
+                }
+            }
+        }
+        pause(wait);
+        wait = POLL_EVERY.min(wait * 2);
+    }
+}
+
+/// Renews the token at half of its lifetime, until the server refuses. The next read reports a token that has ended.
+fn renew(client: &Client) {
+    let backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER);
+    let renewer = Renewer { after: RenewAfter::Half, jitter: false, backoff, stops_at_max_ttl: false };
+    renewer.run(client, &mut Lease::unknown(), &mut ());
+}

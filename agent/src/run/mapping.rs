@@ -1,0 +1,119 @@
+//! Mappings from variables to secrets: `NAME=[file:]mount/path#key[?version=N|?alias=A]`.
+//!
+//! Errors never quote a line: a `.env` file that is given by mistake holds values.
+
+use std::collections::BTreeSet;
+
+const EXPECTED: &str =
+    "expected `NAME=mount/path#key` or `PREFIX_*=mount/path`: a mapping names a secret and holds no value";
+
+/// One variable, or one for each key of a secret.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Mapping {
+    /// The name of the variable; without `key`, the prefix of the names.
+    pub(super) name: String,
+    /// `mount/path`.
+    pub(super) secret: String,
+    pub(super) key: Option<String>,
+    /// The query parameter that selects a version.
+    pub(super) selector: Option<(&'static str, String)>,
+    /// Whether the variable holds the path of a file instead of the value.
+    pub(super) in_file: bool,
+}
+
+impl Mapping {
+    /// Whether the variable holds the path of a file instead of the value.
+    pub fn is_file(&self) -> bool {
+        self.in_file
+    }
+
+    /// Reads one mapping per line, skipping empty lines and comments.
+    ///
+    /// # Errors
+    /// A line is malformed; the message has its number.
+    pub fn parse_file(text: &str) -> Result<Vec<Self>, String> {
+        let lines =
+            (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        lines.map(|(number, line)| Self::parse(line).map_err(|why| format!("line {number}: {why}"))).collect()
+    }
+
+    /// Reads one mapping.
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn parse(line: &str) -> Result<Self, &'static str> {
+        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=').ok_or(EXPECTED)?;
+        let (name, value) = (name.trim(), unquoted(value.trim())?);
+        let (name, all_keys) = name.strip_suffix('*').map_or((name, false), |prefix| (prefix, true));
+        if !(is_variable(name) || all_keys && name.is_empty()) {
+            return Err("the name of a variable consists of letters, digits and `_`, and does not begin with a digit");
+        }
+        let (value, in_file) = value.strip_prefix("file:").map_or((value, false), |rest| (rest, true));
+        let (value, selector) = split(value, '?');
+        let (secret, key) = split(value, '#');
+        let secret = secret.trim_matches('/');
+        if !secret.contains('/') || secret.contains("//") || key.is_none() != all_keys || key == Some("") {
+            return Err(EXPECTED);
+        }
+        let selector = match selector.map(|selector| selector.split_once('=')) {
+            None => None,
+            Some(Some(("version", number))) if number.parse::<u64>().is_ok() => Some(("version", number.to_owned())),
+            Some(Some(("alias", alias))) if !alias.is_empty() => Some(("alias", alias.to_owned())),
+            Some(_) => return Err("expected `?version=NUMBER` or `?alias=NAME` at the end"),
+        };
+        Ok(Self { name: name.to_owned(), secret: secret.to_owned(), key: key.map(str::to_owned), selector, in_file })
+    }
+}
+
+/// Drops mappings whose variable a later one names, so that their secrets are not read.
+pub fn without_overridden(mut mappings: Vec<Mapping>) -> Vec<Mapping> {
+    let mut named = BTreeSet::new();
+    mappings.reverse();
+    mappings.retain(|mapping| mapping.key.is_none() || named.insert(mapping.name.clone()));
+    mappings.reverse();
+    mappings
+}
+
+pub(super) fn is_variable(name: &str) -> bool {
+    name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+}
+
+fn split(text: &str, at: char) -> (&str, Option<&str>) {
+    text.split_once(at).map_or((text, None), |(before, after)| (before, Some(after)))
+}
+
+/// The value without its quotes and without a comment after it.
+fn unquoted(value: &str) -> Result<&str, &'static str> {
+    let (value, rest) = match ['"', '\''].into_iter().find_map(|quote| Some((quote, value.strip_prefix(quote)?))) {
+        Some((quote, rest)) => rest.split_once(quote).ok_or("the closing quote is missing")?,
+        None => value.split_once(char::is_whitespace).unwrap_or((value, "")),
+    };
+    let ends = rest.is_empty() || rest.trim_start().starts_with('#');
+    if ends { Ok(value) } else { Err("put a name that has blanks in quotes") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings_of_env_files_mean_the_same() {
+        for text in ["export A = s/a#k  # why\r\n", "# first\n\nA=\"s/a#k\"", " A='/s/a#k' # why"] {
+            assert_eq!(Mapping::parse_file(text).unwrap(), [Mapping::parse("A=s/a#k").unwrap()], "{text}");
+        }
+        for line in
+            ["A", "A=", "A=s/a", "A=s#k", "A*=s/a#k", "1A=s/a#k", "=s/a#k", "A='s/a#k", "A=s/a#k?v=1", "A=x://u:p#w"]
+        {
+            assert!(Mapping::parse(line).is_err(), "{line}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_refused_or_names_a_secret(text in "(A\\*?=)?(file:|s/a|#k|\\?alias=|[ \"'#=*/\n]|\\PC){0,8}") {
+            for mapping in Mapping::parse_file(&text).unwrap_or_default() {
+                assert!(mapping.secret.contains('/') && (mapping.key.is_none() || is_variable(&mapping.name)));
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The program as a child process: it gets our signals, is restarted or signalled for new values, and its end is ours.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Child, ExitStatus};
+use std::sync::mpsc::{Receiver, SyncSender};
+use std::time::{Duration, Instant};
+
+use keyward_sdk::Error;
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpgrp, kill_process, kill_process_group, test_kill_process_group, waitpgid,
+};
+use rustix::termios::tcgetpgrp;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::files::Files;
+use super::values::Values;
+use super::{Exit, Options, Reporter};
+
+/// Events that wait for the supervisor.
+pub(super) const EVENTS_MAX: usize = 16;
+/// How often a stopping program is checked: the end of its subprocesses sends us no signal.
+const STOPPING_POLL: Duration = Duration::from_millis(20);
+/// Signals after which the program is not started again.
+const TERMINATING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
+
+pub(super) enum Event {
+    /// This process received a signal.
+    Signal(Signal),
+    /// The values were read again.
+    Read(Result<Values, Error>),
+}
+
+/// Turns signals into events from now on.
+pub(super) fn catch_signals(events: SyncSender<Event>) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let caught = TERMINATING.into_iter().chain([Signal::HUP, Signal::USR1, Signal::USR2, Signal::CHILD]);
+    let listen = |caught: Signal| Ok((caught, signal(SignalKind::from_raw(caught.as_raw()))?));
+    let streams = runtime.block_on(async { caught.map(listen).collect::<io::Result<Vec<_>>>() })?;
+    std::thread::spawn(move || {
+        let events = &events;
+        runtime.block_on(futures_util::future::join_all(streams.into_iter().map(|(caught, mut stream)| async move {
+            while stream.recv().await.is_some() && events.send(Event::Signal(caught)).is_ok() {}
+        })));
+    });
+    Ok(())
+}
+
+/// Runs the program until it ends by itself or by a signal to us.
+pub(super) fn run(
+    reporter: &mut dyn Reporter,
+    options: &Options,
+    values: Values,
+    events: &Receiver<Event>,
+) -> Result<Exit, Error> {
+    let mut supervisor = Supervisor { reporter, options, values, files: Files::default(), warning: None };
+    loop {
+        let made = supervisor.files.set(&supervisor.values.files);
+        made.map_err(|error| Error::Local(format!("cannot make a file in memory: {error}")))?;
+        let mut program = match supervisor.start() {
+            Ok(program) => program,
+            Err(error) => return Ok(Exit::NotStarted(error)),
+        };
+        let ended = supervisor.attend(&mut program, events).map_err(|error| {
+            program.signal_all(Signal::TERM);
+            Error::Local(format!("cannot supervise the program: {error}"))
+        })?;
+        if let Some(status) = ended {
+            let code = status.code().or(status.signal().map(|signal| 128 + signal));
+            return Ok(Exit::Code(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)));
+        }
+    }
+}
+
+struct Supervisor<'a> {
+    reporter: &'a mut dyn Reporter,
+    options: &'a Options,
+    values: Values,
+    files: Files,
+    /// The failure that was reported last, so that it is not repeated.
+    warning: Option<String>,
+}
+
+impl Supervisor<'_> {
+    fn start(&self) -> io::Result<Program> {
+        let mut command = self.options.command(&self.values);
+        // Only the foreground process group may use the terminal, so there the program stays in ours.
+        let has_group = !File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
+        if has_group {
+            command.process_group(0);
+        }
+        Ok(Program { child: command.envs(self.files.paths()).spawn()?, has_group })
+    }
+
+    /// Handles events until the program has ended. `None` means that it was stopped for a restart.
+    fn attend(&mut self, program: &mut Program, events: &Receiver<Event>) -> io::Result<Option<ExitStatus>> {
+        let (mut stopping, mut terminating) = (None::<Instant>, false);
+        loop {
+            let mut ended = program.child.try_wait()?;
+            if let Some(since) = stopping
+                && (ended.is_none() || program.has_subprocesses())
+            {
+                ended = None;
+                if since.elapsed() >= self.options.kill_after {
+                    self.reporter.report("the program did not stop in time and is killed");
+                    program.signal_all(Signal::KILL);
+                    ended = Some(program.child.wait()?);
+                }
+            }
+            if ended.is_some() {
+                return Ok(ended.filter(|_| terminating || stopping.is_none()));
+            }
+            match events.recv_timeout(stopping.map_or(Duration::MAX, |_| STOPPING_POLL)) {
+                Ok(Event::Signal(signal)) if TERMINATING.contains(&signal) => {
+                    terminating = true;
+                    // A terminal sends INT and QUIT to the program itself.
+                    if program.has_group || signal == Signal::TERM {
+                        program.signal_all(signal);
+                    }
+                }
+                Ok(Event::Signal(signal)) if signal != Signal::CHILD => program.signal(signal),
+                Ok(Event::Read(Ok(values))) if terminating || stopping.is_some() => self.values = values,
+                Ok(Event::Read(Ok(values))) => stopping = self.update(program, values)?.then(Instant::now),
+                Ok(Event::Read(Err(error))) => self.warn(&error),
+                Ok(Event::Signal(_)) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Takes new values, and returns whether the program was asked to stop for them.
+    fn update(&mut self, program: &mut Program, values: Values) -> io::Result<bool> {
+        if self.warning.take().is_some() {
+            self.reporter.report("the secrets can be read again");
+        }
+        let changed = self.values.changed(&values).join(", ");
+        if changed.is_empty() {
+            return Ok(false);
+        }
+        let same_environment =
+            self.values.variables == values.variables && self.values.files.keys().eq(values.files.keys());
+        self.values = values;
+        if let Some(signal) = self.options.signal.filter(|_| same_environment) {
+            self.reporter.report(&format!("{changed} changed: signalling the program"));
+            self.files.set(&self.values.files)?;
+            program.signal(signal);
+            return Ok(false);
+        }
+        self.reporter.report(&format!("{changed} changed: restarting the program"));
+        program.signal_all(Signal::TERM);
+        Ok(true)
+    }
+
+    fn warn(&mut self, error: &Error) {
+        let cause = self.reporter.describe(error);
+        if self.warning.replace(cause.clone()).as_ref() != Some(&cause) {
+            self.reporter.report(&format!("the program keeps its values: {cause}"));
+        }
+    }
+}
+
+struct Program {
+    child: Child,
+    /// Whether it leads a process group of its own.
+    has_group: bool,
+}
+
+impl Program {
+    fn signal(&mut self, signal: Signal) {
+        // The id of a process that was reaped may belong to another one.
+        if matches!(self.child.try_wait(), Ok(None)) {
+            kill_process(Pid::from_child(&self.child), signal).ok();
+        }
+    }
+
+    /// Signals its subprocesses, too: a shell script does not pass signals on.
+    fn signal_all(&mut self, signal: Signal) {
+        if !self.has_group || kill_process_group(Pid::from_child(&self.child), signal).is_err() {
+            self.signal(signal);
+        }
+    }
+
+    /// Whether subprocesses outlive the program, which has ended.
+    fn has_subprocesses(&self) -> bool {
+        let group = Pid::from_child(&self.child);
+        // As process 1 of a container we inherit them, and they stay in the group until they are reaped.
+        while self.has_group && matches!(waitpgid(group, WaitOptions::NOHANG), Ok(Some(_))) {}
+        self.has_group && test_kill_process_group(group).is_ok()
+    }
+}

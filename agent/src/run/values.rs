@@ -1,0 +1,115 @@
+//! The values that mappings stand for.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_api::SecretData;
+use keyward_model::text::printable;
+use keyward_sdk::kv;
+use keyward_sdk::{Client, Error};
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+use super::mapping::{Mapping, is_variable};
+
+/// The most that Linux takes for `NAME=value` and its terminator.
+const VARIABLE_BYTES_MAX: usize = 128 << 10;
+/// Variables that select code to run, beside `LD_…`. The writer of a secret must not set them through `*`.
+const RESERVED: [&str; 9] = [
+    "PATH",
+    "HOME",
+    "BASH_ENV",
+    "GCONV_PATH",
+    "NODE_OPTIONS",
+    "PYTHONPATH",
+    "PERL5OPT",
+    "RUBYOPT",
+    "JAVA_TOOL_OPTIONS",
+];
+
+/// Values by the name of their variable.
+pub(super) type ByName = BTreeMap<String, Zeroizing<String>>;
+
+/// Everything that the program gets.
+#[derive(Default)]
+pub(super) struct Values {
+    pub(super) variables: ByName,
+    pub(super) files: ByName,
+}
+
+impl Values {
+    /// Reads each secret once, so that its keys come from the same version.
+    pub(super) fn read(client: &Client, mappings: &[Mapping]) -> Result<Self, Error> {
+        let (mut values, mut secrets) = (Self::default(), BTreeMap::new());
+        for mapping in mappings {
+            let data = match secrets.entry((&mapping.secret, &mapping.selector)) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert(secret(client, mapping)?),
+            };
+            for (name, value) in select(mapping, data.expose())? {
+                values.set(name, value, mapping.in_file)?;
+            }
+        }
+        Ok(values)
+    }
+
+    /// The names whose values differ in `other`.
+    pub(super) fn changed<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
+        let differing = |(a, b): (&'a ByName, &'a ByName)| {
+            a.keys().chain(b.keys()).filter(move |name| a.get(*name) != b.get(*name)).map(String::as_str)
+        };
+        let pairs = [(&self.variables, &other.variables), (&self.files, &other.files)];
+        pairs.into_iter().flat_map(differing).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    fn set(&mut self, name: String, value: &Value, in_file: bool) -> Result<(), Error> {
+        let text = Zeroizing::new(value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        if in_file {
+            self.variables.remove(&name);
+            self.files.insert(name, text);
+        } else if text.contains('\0') || name.len() + text.len() + 2 > VARIABLE_BYTES_MAX {
+            return Err(Error::Invalid(format!(
+                "the value of {name} has a zero byte or is over 128 KiB, which no variable can hold: map it with `file:`"
+            )));
+        } else {
+            self.files.remove(&name);
+            self.variables.insert(name, text);
+        }
+        Ok(())
+    }
+}
+
+fn secret(client: &Client, mapping: &Mapping) -> Result<SecretData, Error> {
+    let place = kv::locate(client, None, &mapping.secret)?;
+    let place = if mapping.selector.is_some() { place.versioned()? } else { place };
+    let selector = mapping.selector.as_ref().map(|(name, value)| (*name, value.as_str()));
+    let data = kv::read(client, &place, selector.as_slice())?;
+    data.ok_or_else(|| place.absent(selector.map(|(name, value)| format!("{name} {value}")).as_deref()))
+}
+
+/// The values of `data` that the mapping names, by their variables.
+fn select<'a>(mapping: &Mapping, data: &'a Map<String, Value>) -> Result<BTreeMap<String, &'a Value>, Error> {
+    let Mapping { name, secret, .. } = mapping;
+    if let Some(key) = &mapping.key {
+        let value = data.get(key).ok_or_else(|| {
+            let keys = data.keys().map(|key| printable(key)).collect::<Vec<_>>().join(", ");
+            Error::NotFound(format!("`{secret}` has no key `{key}` for {name}"), Some(format!("its keys: {keys}")))
+        })?;
+        return Ok(BTreeMap::from([(name.clone(), value)]));
+    }
+    let mut selected = BTreeMap::new();
+    for (key, value) in data {
+        let name = format!("{name}{}", key.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
+        let why = if !is_variable(&name) {
+            "which is no name of a variable: put a prefix before the `*`"
+        } else if name.starts_with("LD_") || RESERVED.contains(&name.as_str()) {
+            "which decides what code runs: put a prefix before the `*`, or map the keys one by one"
+        } else if selected.insert(name.clone(), value).is_some() {
+            "as another key does: map the keys one by one"
+        } else {
+            continue;
+        };
+        return Err(Error::Invalid(format!("the key `{}` of `{secret}` would set `{name}`, {why}", printable(key))));
+    }
+    Ok(selected)
+}

@@ -1,0 +1,147 @@
+//! Keeps files current: renders each template whole, writes what changed, then runs the commands.
+//!
+//! Reading order: `settings`, `secrets` (what templates read), `render` with `functions` and `values`, `command`.
+
+mod settings;
+
+mod secrets;
+
+mod render;
+
+mod functions;
+
+mod values;
+
+mod command;
+
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use keyward_model::Clock as _;
+use keyward_model::{OsEntropy, SystemClock};
+use keyward_sdk::Error;
+use keyward_sdk::time::{Backoff, now, pause};
+
+use self::command::Command;
+use self::secrets::Secrets;
+use self::settings::Template;
+pub(super) use self::settings::Templates;
+use super::describe;
+use super::state::{Progress, State, lock};
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// Changes within this time of the first one are rendered together.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// How often a command that fails is run for one change.
+const COMMAND_TRIES_MAX: u32 = 5;
+
+/// Renders the templates whenever `changes` or the clock says so.
+pub(super) fn keep(state: &State, templates: &Templates, changes: &Receiver<()>) {
+    let secrets = Arc::new(Mutex::new(Secrets::new(state.token(), templates.interval, state.explain)));
+    let (mut backoff, mut retry_at) = (BACKOFF, Duration::ZERO);
+    let mut pending = Pending(Vec::new());
+    let mut steps = [Progress::FilesWritten, Progress::CommandsRun].into_iter().peekable();
+    loop {
+        let token = state.token();
+        lock(&secrets).begin(token, &state.take_changes(), now());
+        let failures: Vec<_> =
+            templates.all.iter().filter_map(|template| update(state, template, &secrets, &mut pending).err()).collect();
+        let (mut due, was_refused) = lock(&secrets).end(failures.is_empty(), now());
+        if was_refused {
+            state.doubt_token();
+        }
+        if let Some(failure) = failures.first() {
+            // A change of some other secret is no retry.
+            if now() >= retry_at {
+                if templates.retries_max.is_some_and(|max| backoff.failures >= max) {
+                    return state.report(Err(Error::Local(failure.clone())));
+                }
+                retry_at = now() + backoff.fail(&OsEntropy);
+            }
+            due = due.min(retry_at);
+        } else {
+            (backoff, retry_at) = (BACKOFF, Duration::ZERO);
+            steps.next_if_eq(&Progress::FilesWritten).into_iter().for_each(|step| state.report(Ok(step)));
+        }
+        match pending.run() {
+            Err(error) if templates.exit_after_auth => return state.report(Err(error)),
+            _ => steps.next_if_eq(&Progress::CommandsRun).into_iter().for_each(|step| state.report(Ok(step))),
+        }
+        if templates.exit_after_auth && steps.peek().is_none() {
+            return;
+        }
+        due = pending.0.iter().map(|waiting| waiting.due).fold(due, Duration::min);
+        changes.recv_timeout(due.saturating_sub(now())).ok();
+        pause(DEBOUNCE);
+        changes.try_recv().ok();
+    }
+}
+
+/// Brings one file up to date. After an error it is as it was.
+fn update<'a>(
+    state: &State,
+    template: &'a Template,
+    secrets: &Arc<Mutex<Secrets>>,
+    pending: &mut Pending<'a>,
+) -> Result<(), String> {
+    let name = template.destination.path.display().to_string();
+    let rendered = render::render(template, secrets);
+    let versions = lock(secrets).take_versions();
+    let written =
+        rendered.and_then(|content| template.destination.write(&content).map_err(|error| describe::line(&error)));
+    let mut files = lock(&state.files);
+    let status = files.entry(name.clone()).or_default();
+    let earlier = std::mem::replace(&mut status.error, written.as_ref().err().cloned());
+    let is_replaced = written.map_err(|why| {
+        let failure = format!("{name} is not updated: {why}");
+        if earlier.as_ref() != Some(&why) {
+            tracing::error!("{failure}");
+        }
+        failure
+    })?;
+    status.checked = Some(SystemClock.now().rfc3339());
+    status.secrets.clone_from(&versions);
+    if is_replaced {
+        status.written.clone_from(&status.checked);
+        let from = versions.iter().filter_map(|(path, version)| Some(format!(", {path} version {}", (*version)?)));
+        tracing::info!("wrote {name}{}", keyward_model::text::printable(&from.collect::<String>()));
+        template.command.iter().for_each(|command| pending.add(command));
+    } else if earlier.is_some() {
+        tracing::info!("{name} is current again");
+    }
+    Ok(())
+}
+
+/// Commands that have to run. One that several templates name runs once.
+struct Pending<'a>(Vec<Waiting<'a>>);
+
+struct Waiting<'a> {
+    command: &'a Command,
+    backoff: Backoff,
+    due: Duration,
+}
+
+impl<'a> Pending<'a> {
+    fn add(&mut self, command: &'a Command) {
+        self.0.retain(|waiting| waiting.command != command);
+        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+        self.0.push(Waiting { command, backoff, due: Duration::ZERO });
+    }
+
+    /// Runs those that are due, and gives the last failure.
+    fn run(&mut self) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        self.0.retain_mut(|waiting| {
+            if waiting.due > now() {
+                return true;
+            }
+            let Err(why) = waiting.command.run() else { return false };
+            waiting.due = now() + waiting.backoff.fail(&OsEntropy);
+            tracing::error!("{why} (try {} of {COMMAND_TRIES_MAX})", waiting.backoff.failures);
+            outcome = Err(Error::Local(why));
+            waiting.backoff.failures < COMMAND_TRIES_MAX
+        });
+        outcome
+    }
+}

@@ -1,0 +1,86 @@
+//! The blocks `template` and `template_config`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use keyward_sdk::Error;
+
+use super::command::Command;
+use super::render;
+use crate::config::{Block, GROUPS, USERS};
+use crate::file::{Access, Destination};
+
+/// How often secrets are read without an event.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// Retries before `exit_on_retry_failure` ends the agent.
+const RETRIES: u32 = 12;
+
+pub(crate) struct Templates {
+    pub(crate) all: Vec<Template>,
+    pub(super) interval: Duration,
+    /// After so many retries the agent ends; `None` is never.
+    pub(super) retries_max: Option<u32>,
+    pub(super) exit_after_auth: bool,
+}
+
+pub(crate) struct Template {
+    pub(super) text: Text,
+    pub(super) delimiters: (String, String),
+    /// Not set: a key that is missing may be tested, but not printed.
+    pub(super) error_on_missing_key: Option<bool>,
+    pub(in super::super) destination: Destination,
+    pub(super) command: Option<Command>,
+}
+
+pub(super) enum Text {
+    Contents(String),
+    /// Read for each rendering.
+    Source(PathBuf),
+}
+
+impl Templates {
+    /// `retry` is the block of that name in `vault`.
+    pub(crate) fn read(top: &mut Block, mut retry: Block, exit_after_auth: bool) -> Result<Self, Error> {
+        let mut config = top.block("template_config")?;
+        let retries = match retry.text("num_retries")?.as_deref() {
+            None | Some("0") => RETRIES,
+            Some("-1") => 0,
+            Some(text) => text.parse().map_err(|_| retry.wrong("num_retries", "must be a number"))?,
+        };
+        Ok(Self {
+            all: top.blocks("template")?.into_iter().map(Template::read).collect::<Result<_, _>>()?,
+            interval: config.duration("static_secret_render_interval")?.unwrap_or(INTERVAL),
+            retries_max: config.flag("exit_on_retry_failure")?.unwrap_or(false).then_some(retries),
+            exit_after_auth,
+        })
+    }
+}
+
+impl Template {
+    fn read(mut block: Block) -> Result<Self, Error> {
+        block.refuse(&["sandbox_path", "function_denylist", "function_blacklist"], "templates are not confined")?;
+        let text = match (block.path("source")?, block.text("contents")?) {
+            (Some(path), None) => Text::Source(path),
+            (None, Some(text)) => Text::Contents(text),
+            _ => return Err(Error::Invalid("a `template` needs either `source` or `contents`".into())),
+        };
+        let (user, group) = (block.id(&["user", "uid"], USERS)?, block.id(&["group", "gid"], GROUPS)?);
+        let template = Self {
+            text,
+            delimiters: (
+                block.text("left_delimiter")?.unwrap_or_else(|| "{{".into()),
+                block.text("right_delimiter")?.unwrap_or_else(|| "}}".into()),
+            ),
+            error_on_missing_key: block.flag("error_on_missing_key")?,
+            destination: Destination {
+                path: block.required("destination")?.into(),
+                access: Access { mode: block.mode("perms")?, user, group },
+                creates_folders: block.flag("create_dest_dirs")?.unwrap_or(true),
+            },
+            command: Command::read(&mut block)?,
+        };
+        let name = template.destination.path.display();
+        render::parse(&template).map_err(|why| Error::Invalid(format!("the template for {name}: {why}")))?;
+        Ok(template)
+    }
+}

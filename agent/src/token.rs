@@ -1,0 +1,200 @@
+//! Keeps a token alive: renews it, and logs in again before it ends or when it is revoked.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use keyward_api::Hidden;
+use keyward_api::auth::Auth;
+use keyward_api::renewal::RenewAfter;
+use keyward_model::OsEntropy;
+use keyward_sdk::renewal::{Ended, Observer, Renewer};
+use keyward_sdk::time::{Backoff, jitter, now, pause};
+use keyward_sdk::{Client, Error};
+
+use super::config::{Block, GROUPS, USERS};
+use super::describe;
+use super::file::{Access, Destination};
+use super::method::Method;
+use super::state::{Change, Progress, State, Token};
+
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// How often the server is asked whether the token is revoked, if nothing suggests it.
+const CHECK_EVERY: Duration = Duration::from_secs(60);
+/// The least time between two requests about the token.
+const ASK_AFTER_MIN: Duration = Duration::from_millis(250);
+/// A token that is revoked sooner than this counts as a failed log-in.
+const SHORT_LIFE: Duration = Duration::from_secs(10);
+
+/// The block `auto_auth`.
+pub(super) struct AutoAuth {
+    pub(super) method: Method,
+    pub(super) namespace: Option<String>,
+    pub(super) sinks: Vec<Destination>,
+    backoff: Backoff,
+    exit_on_err: bool,
+    exit_after_auth: bool,
+}
+
+impl AutoAuth {
+    pub(super) fn read(mut block: Block, exit_after_auth: bool) -> Result<Self, Error> {
+        let Ok([mut settings]) = <[Block; 1]>::try_from(block.blocks("method")?) else {
+            return Err(Error::Invalid("`auto_auth` needs exactly one `method` block".into()));
+        };
+        let method = Method::read(&mut settings)?;
+        settings.refuse(&["wrap_ttl"], "the token would not be wrapped")?;
+        let min = settings.duration("min_backoff")?.unwrap_or(BACKOFF_MIN);
+        let max = settings.duration("max_backoff")?.unwrap_or(BACKOFF_MAX.max(min));
+        let mut sinks = block.blocks("sink")?;
+        for mut listed in block.blocks("sinks")? {
+            if listed.has("sink") { sinks.extend(listed.blocks("sink")?) } else { sinks.push(listed) }
+        }
+        Ok(Self {
+            method,
+            namespace: settings.text("namespace")?,
+            sinks: sinks.into_iter().map(sink).collect::<Result<_, _>>()?,
+            backoff: Backoff::new(min, max),
+            exit_on_err: settings.flag("exit_on_err")?.unwrap_or(false),
+            exit_after_auth,
+        })
+    }
+}
+
+fn sink(mut block: Block) -> Result<Destination, Error> {
+    if block.kind()? != "file" {
+        return Err(block.wrong("type", "must be `file`"));
+    }
+    let protections = ["wrap_ttl", "dh_type", "dh_path", "derive_key", "aad", "aad_env_var"];
+    block.refuse(&protections, "the file would hold the token in the clear")?;
+    let mut config = block.block("config")?;
+    let (user, group) = (config.id(&["owner", "uid"], USERS)?, config.id(&["group", "gid"], GROUPS)?);
+    let access = Access { mode: config.mode("mode")?, user, group };
+    Ok(Destination { path: config.required("path")?.into(), access, creates_folders: false })
+}
+
+/// Logs in, again and again. `doubts` says that the token may be revoked.
+pub(super) fn keep(state: &State, mut auth: AutoAuth, client: &Client, doubts: &Receiver<()>) {
+    let (mut has_reported, mut ends) = (false, Duration::MAX);
+    loop {
+        let asked = now();
+        let (token, issued) = match log_in(&mut auth.method, client) {
+            Ok(done) => done,
+            Err(error) if auth.exit_on_err => {
+                return state.report(Err(Error::Local(format!("cannot log in: {}", state.cause(&error)))));
+            }
+            Err(error) => {
+                if now() >= ends {
+                    state.set_token(None);
+                }
+                let wait = auth.backoff.fail(&OsEntropy);
+                tracing::error!("cannot log in, next try in {wait:.1?}: {}", state.cause(&error));
+                pause(wait);
+                continue;
+            }
+        };
+        let renewer = Renewer {
+            after: RenewAfter::TwoThirds,
+            jitter: true,
+            backoff: auth.backoff.clone(),
+            stops_at_max_ttl: true,
+        };
+        let mut lease = renewer.lease(&issued, asked);
+        match lease.ttl {
+            Some(length) => tracing::info!("logged in; the token is valid for {length:?}"),
+            None => tracing::info!("logged in; the token does not expire"),
+        }
+        state.with_cache(|cache| cache.admit(&token.secret, issued.limits(), asked));
+        state.set_token(Some(Arc::clone(&token)));
+        state.changed(Change::All);
+        let sink_backoff = auth.backoff.clone();
+        let mut holder =
+            Holder { state, auth: &mut auth, token: &token, doubts, sink_backoff, has_reported: &mut has_reported };
+        let ended = renewer.run(&token.client, &mut lease, &mut holder);
+        if let Ended::Failed(error) = &ended {
+            tracing::warn!("cannot renew the token; logging in again: {}", state.cause(error));
+        }
+        if matches!(ended, Ended::Revoked) {
+            tracing::warn!("the server does not accept the token any more; logging in again");
+            state.set_token(None);
+            state.with_cache(|cache| cache.forget_token(&token.secret));
+            if now() - asked < SHORT_LIFE {
+                pause(auth.backoff.fail(&OsEntropy));
+                continue;
+            }
+        }
+        ends = lease.expires_at;
+        auth.backoff.reset();
+    }
+}
+
+fn log_in(method: &mut Method, client: &Client) -> Result<(Arc<Token>, Auth), Error> {
+    // A new client reads the certificates again.
+    let client = client.at(client.target().address.clone())?;
+    let mut issued = method.log_in(&client)?;
+    let secret = issued.client_token.take().filter(|token| !token.expose().is_empty());
+    let Hidden(secret) = secret.ok_or_else(|| Error::Unexpected("it holds no token".into()))?;
+    let is_counted = issued.num_uses.is_some_and(|uses| uses != 0);
+    Ok((Arc::new(Token { client: client.with_token(&secret)?, secret, is_counted }), issued))
+}
+
+/// Writes the sinks and checks the token between its renewals.
+struct Holder<'a> {
+    state: &'a State,
+    auth: &'a mut AutoAuth,
+    token: &'a Token,
+    doubts: &'a Receiver<()>,
+    sink_backoff: Backoff,
+    has_reported: &'a mut bool,
+}
+
+impl Observer for Holder<'_> {
+    fn wait(&mut self, due: Duration) -> ControlFlow<Ended> {
+        let check_after =
+            if self.write_sinks() { jitter(CHECK_EVERY, &OsEntropy) } else { self.sink_backoff.fail(&OsEntropy) };
+        pause(ASK_AFTER_MIN);
+        let is_doubted = self.doubts.recv_timeout(due.saturating_sub(now()).min(check_after)).is_ok();
+        if self.auth.method.has_other_token(&self.token.secret) {
+            return ControlFlow::Break(Ended::Replace);
+        }
+        let must_check = now() < due && (is_doubted || !self.token.is_counted);
+        if must_check && self.token.client.lookup_self().is_err_and(|error| error.is_invalid_token()) {
+            return ControlFlow::Break(Ended::Revoked);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn renewed(&mut self, auth: &Auth, sent_at: Duration) {
+        tracing::debug!("renewed the token");
+        self.state.with_cache(|cache| cache.admit(&self.token.secret, auth.limits(), sent_at));
+    }
+
+    fn retrying(&mut self, error: &Error, delay: Duration) {
+        tracing::warn!("cannot renew the token, next try in {delay:.1?}: {}", self.state.cause(error));
+    }
+}
+
+impl Holder<'_> {
+    /// Whether all sinks have the token now.
+    fn write_sinks(&mut self) -> bool {
+        let mut is_done = true;
+        for sink in &self.auth.sinks {
+            match sink.write(self.token.secret.expose().as_bytes()) {
+                Ok(true) => tracing::info!("wrote the token to {}", sink.path.display()),
+                Ok(false) => {}
+                Err(error) => {
+                    is_done = false;
+                    tracing::error!("{}", describe::line(&error));
+                    if self.auth.exit_after_auth || self.auth.exit_on_err {
+                        self.state.report(Err(error));
+                    }
+                }
+            }
+        }
+        if is_done && !std::mem::replace(self.has_reported, true) {
+            self.state.report(Ok(Progress::SinksWritten));
+        }
+        is_done
+    }
+}

@@ -1,0 +1,87 @@
+//! Logins: the request of each auth method, and the token in the response.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::token::TokenLimits;
+use crate::{Hidden, lenient};
+
+/// The `auth` of the response to a login or a renewal.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Auth {
+    /// The token.
+    #[serde(deserialize_with = "lenient")]
+    pub client_token: Option<Hidden>,
+    /// The token's accessor.
+    #[serde(deserialize_with = "lenient")]
+    pub accessor: Option<String>,
+    /// The names of its policies.
+    #[serde(deserialize_with = "lenient")]
+    pub policies: Option<Vec<String>>,
+    /// Metadata set by the auth method.
+    #[serde(deserialize_with = "lenient")]
+    pub metadata: Option<BTreeMap<String, String>>,
+    /// The TTL in seconds; 0 if the token does not expire.
+    #[serde(deserialize_with = "lenient")]
+    pub lease_duration: Option<u64>,
+    /// Whether the token can be renewed.
+    #[serde(deserialize_with = "lenient")]
+    pub renewable: Option<bool>,
+    /// The remaining uses; 0 is unlimited.
+    #[serde(deserialize_with = "lenient")]
+    pub num_uses: Option<i64>,
+}
+
+impl Auth {
+    /// The TTL and use limit of the token.
+    pub fn limits(&self) -> TokenLimits {
+        TokenLimits { ttl_s: self.lease_duration, num_uses: self.num_uses }
+    }
+}
+
+/// The credentials of an auth method. Serialises as the body of its login request.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub enum Credentials {
+    /// AppRole.
+    AppRole {
+        /// The role ID.
+        role_id: Hidden,
+        /// The secret ID, unless the role needs none.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        secret_id: Option<Hidden>,
+    },
+    /// JWT or Kubernetes.
+    Jwt {
+        /// The role; `None` selects the default role.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        role: Option<String>,
+        /// The signed token.
+        jwt: Hidden,
+    },
+    /// The TLS client certificate of the connection.
+    Cert {
+        /// The role; `None` tries all.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name: Option<String>,
+    },
+    /// User name and password.
+    Userpass {
+        /// The user name, which is sent in the path.
+        #[serde(skip)]
+        username: String,
+        /// The password.
+        password: Hidden,
+    },
+}
+
+/// The `data` of `POST auth/approle/role/<name>/secret-id`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct NewSecretId {
+    /// The secret ID.
+    #[serde(deserialize_with = "lenient")]
+    pub secret_id: Option<Hidden>,
+}

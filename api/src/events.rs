@@ -1,0 +1,40 @@
+//! Change events of `GET events`.
+
+use keyward_model::SecretUri;
+use keyward_model::secret_uri::Form;
+use serde::Deserialize;
+
+use crate::lenient;
+
+/// The `data` of one server-sent event.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ChangeEvent {
+    /// The kind of change.
+    #[serde(rename = "type", deserialize_with = "lenient")]
+    pub kind: EventKind,
+    /// The URI of the secret, if the event is about one.
+    #[serde(deserialize_with = "lenient")]
+    pub uri: Option<String>,
+}
+
+/// The kinds of event that clients treat specially.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EventKind {
+    /// Events may have been missed, so cached secrets must be read again.
+    Resync,
+    /// A new policy version is active, so permissions may have changed.
+    PolicyActivated,
+    /// Any other kind.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl ChangeEvent {
+    /// The secret that changed, if the event names one.
+    pub fn secret(&self) -> Option<SecretUri> {
+        SecretUri::parse(self.uri.as_deref()?, Form::Secret).ok()
+    }
+}

@@ -1,0 +1,57 @@
+//! The KV secrets engine, version 2. In version 1, bodies are plain [`SecretData`].
+
+use serde::{Deserialize, Serialize};
+
+use crate::{SecretData, lenient};
+
+/// The `data` of `GET <mount>/data/<path>`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct SecretVersion {
+    /// The value; `None` if the version is deleted or destroyed.
+    #[serde(deserialize_with = "lenient")]
+    pub data: Option<SecretData>,
+    /// The metadata of the version.
+    #[serde(deserialize_with = "lenient")]
+    pub metadata: VersionMetadata,
+}
+
+/// The metadata of one version, and the `data` of the response to a write.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct VersionMetadata {
+    /// The version number.
+    #[serde(deserialize_with = "lenient")]
+    pub version: Option<u64>,
+}
+
+/// The body of `PUT <mount>/data/<path>`.
+#[derive(Debug, Serialize)]
+pub struct WriteRequest<'a> {
+    /// The new value.
+    pub data: &'a SecretData,
+    /// Conditions for the write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub options: Option<WriteOptions>,
+}
+
+/// Conditions for a write.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct WriteOptions {
+    /// Check-and-set: the version that the write replaces, or 0 if the secret must not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cas: Option<u64>,
+}
+
+/// The settings of a mount or a secret, as an import sends them.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct KvConfig {
+    /// The number of versions to keep; 0 is the default of 10.
+    pub max_versions: u32,
+    /// Whether every data write needs `cas`.
+    pub cas_required: bool,
+    /// Whether every metadata write needs `metadata_cas`.
+    pub metadata_cas_required: bool,
+    /// Seconds until a new version is deleted; 0 is never, and -1 on a mount also overrides its secrets.
+    pub delete_version_after: i64,
+}

@@ -1,0 +1,28 @@
+//! Typed requests and responses of Keyward's HTTP API, one module per subject. No I/O.
+//!
+//! Clients also talk to Vault and OpenBao, so responses are read leniently: unknown fields are ignored, and a field that is
+//! missing, null or of another type takes its default. To add a response, derive `Default` and `Deserialize`, put
+//! `#[serde(default)]` on the struct and `#[serde(deserialize_with = "lenient")]` on each field. Use `Option` where absence
+//! matters, and [`Hidden`] or [`SecretData`] for secrets. The messages of [`import`] are Keyward's own, and strict.
+
+pub mod auth;
+pub mod backup;
+pub mod envelope;
+pub mod error;
+pub mod events;
+pub mod import;
+pub mod kv;
+pub mod mounts;
+pub mod renewal;
+pub mod status;
+pub mod token;
+pub mod transit;
+pub mod wrapping;
+
+mod decode;
+mod secret;
+
+pub use self::decode::decode;
+use self::decode::lenient;
+pub use self::envelope::Envelope;
+pub use self::secret::{Hidden, SecretData};

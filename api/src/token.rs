@@ -1,0 +1,63 @@
+//! Token lookups and capabilities.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lenient;
+
+/// The `data` of `GET auth/token/lookup-self`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct TokenInfo {
+    /// The remaining TTL in seconds. Prefer [`TokenInfo::limits`].
+    #[serde(deserialize_with = "lenient")]
+    pub ttl: Option<u64>,
+    /// When the token expires, in RFC 3339.
+    #[serde(deserialize_with = "lenient")]
+    pub expire_time: Option<String>,
+    /// Whether the token can be renewed.
+    #[serde(deserialize_with = "lenient")]
+    pub renewable: Option<bool>,
+    /// The remaining uses; 0 is unlimited.
+    #[serde(deserialize_with = "lenient")]
+    pub num_uses: Option<i64>,
+}
+
+impl TokenInfo {
+    /// The TTL and use limit of the token. In its last second a token reports a `ttl` of 0, like one that never expires, and
+    /// gets 1 here.
+    pub fn limits(&self) -> TokenLimits {
+        TokenLimits { ttl_s: self.ttl.map(|ttl| ttl.max(self.expire_time.is_some().into())), num_uses: self.num_uses }
+    }
+}
+
+/// How long and how often a token can be used. `None` means that the server did not say, 0 that there is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TokenLimits {
+    /// The remaining TTL in seconds.
+    pub ttl_s: Option<u64>,
+    /// The remaining uses.
+    pub num_uses: Option<i64>,
+}
+
+/// The body of `POST sys/capabilities-self`.
+#[derive(Debug, Serialize)]
+pub struct CapabilitiesRequest<'a> {
+    /// The paths to check.
+    pub paths: &'a [&'a str],
+}
+
+/// The `data` of `POST sys/capabilities-self`: the capabilities on each path.
+#[derive(Debug, Default, Deserialize)]
+pub struct Capabilities(BTreeMap<String, CapabilityList>);
+
+#[derive(Debug, Deserialize)]
+struct CapabilityList(#[serde(deserialize_with = "lenient")] Vec<String>);
+
+impl Capabilities {
+    /// Whether the token has `capability` on `path`, or is a root token.
+    pub fn allows(&self, path: &str, capability: &str) -> bool {
+        self.0.get(path).is_some_and(|list| list.0.iter().any(|held| held == capability || held == "root"))
+    }
+}

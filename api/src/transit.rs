@@ -1,0 +1,21 @@
+//! Vault's transit engine, as far as a transit seal needs it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Hidden, lenient};
+
+/// The body of `POST <mount>/decrypt/<key>`.
+#[derive(Debug, Serialize)]
+pub struct DecryptRequest<'a> {
+    /// The ciphertext, with its `vault:v1:` prefix.
+    pub ciphertext: &'a str,
+}
+
+/// The `data` of the response to a [`DecryptRequest`].
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Decrypted {
+    /// The plaintext in base64.
+    #[serde(deserialize_with = "lenient")]
+    pub plaintext: Option<Hidden>,
+}

@@ -1,0 +1,131 @@
+//! A request that is shown and not sent: as a `curl` command, or as the policy that lets it through.
+
+use std::io::Write as _;
+use std::sync::Arc;
+
+use keyward_api::mounts::MOUNT_LOOKUP;
+use keyward_sdk::{Client, Error, GRANT_HEADER, Interceptor, Method, Request, Trust};
+use reqwest::Url;
+use reqwest::header::HeaderName;
+
+use crate::output::quoted;
+use crate::rule;
+
+/// What is shown, and of which request.
+pub(crate) struct DryRun {
+    /// The form.
+    pub(crate) form: Form,
+    /// Whether the command changes something. Then it may read first, to know what to write.
+    pub(crate) changes: bool,
+    /// The values of `-header`, as they were written.
+    pub(crate) headers: Vec<String>,
+}
+
+/// What a request is shown as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// A `curl` command. It asks `keyward print token` for the token.
+    Curl,
+    /// A rule of a policy.
+    Policy,
+}
+
+impl DryRun {
+    /// The client hook that shows the request instead of sending it.
+    pub(crate) fn interceptor(self) -> Interceptor {
+        Arc::new(move |client, request| {
+            if request.is_upload {
+                return Err(Error::Invalid(
+                    "a restore cannot be shown as a request or a policy; nothing was sent".into(),
+                ));
+            }
+            if self.is_about(request.method, request.path) {
+                self.show(client, request);
+            }
+            Ok(())
+        })
+    }
+
+    /// Whether this is the request that the command is about. What is asked to learn which mount a path is on never is.
+    fn is_about(&self, method: Method, path: &str) -> bool {
+        let prepares = self.changes && matches!(method, Method::Get | Method::List);
+        !prepares && !path.starts_with(MOUNT_LOOKUP)
+    }
+
+    /// Shows the request and ends the process: a command that goes on without an answer would say something about it.
+    fn show(&self, client: &Client, request: &Request<'_>) -> ! {
+        let Request { method, path, body, .. } = *request;
+        let text = match self.form {
+            Form::Curl => curl(client, request, &self.headers),
+            Form::Policy => rule::native(method.name(), path, body).unwrap_or_else(|| rule::block(method.name(), path)),
+        };
+        let written = std::io::stdout().write_all(text.as_bytes());
+        std::process::exit(i32::from(written.is_err()));
+    }
+}
+
+fn curl(client: &Client, request: &Request<'_>, headers: &[String]) -> String {
+    let Request { method, url, body, .. } = *request;
+    let (target, extra, options, base) = (client.target(), client.added_headers(), client.options(), client.base());
+    let mut words = vec!["curl".to_owned()];
+    let mut option = |flag: &str, value: &str| words.extend([flag.to_owned(), quoted(value)]);
+    if !matches!(method, Method::Get | Method::List) {
+        option("-X", method.name());
+    }
+    if base.scheme() == "https" {
+        match &target.trust {
+            Trust::System | Trust::Text(_) => {}
+            Trust::File(path) | Trust::FileOrSystem(path) => option("--cacert", path),
+            Trust::Folder(path) => option("--capath", path),
+            Trust::Anyone => words.push("--insecure".into()),
+        }
+    }
+    let mut option = |flag: &str, value: &str| words.extend([flag.to_owned(), quoted(value)]);
+    if let Some(identity) = &target.identity {
+        option("--cert", &identity.certificate);
+        option("--key", &identity.key);
+    }
+    if let Some(proxy) = &options.proxy {
+        // Its address may hold a password.
+        words.extend(["--proxy".to_owned(), format!("\"${}\"", proxy.origin)]);
+    }
+    let mut option = |flag: &str, value: &str| words.extend([flag.to_owned(), quoted(value)]);
+    if options.server_name.is_some()
+        && let Ok(address) = target.address.value.parse::<Url>()
+    {
+        let port = base.port_or_known_default().unwrap_or_default();
+        let (name, host) = (base.host_str().unwrap_or_default(), address.host_str().unwrap_or_default());
+        option("--connect-to", &format!("{name}:{port}:{host}:{port}"));
+    }
+    option("-H", "X-Vault-Request: true");
+    for (name, value) in [("X-Vault-Namespace", target.namespace.as_deref()), ("X-Vault-Wrap-TTL", client.wrap_ttl())] {
+        if let Some(value) = value {
+            option("-H", &format!("{name}: {value}"));
+        }
+    }
+    for (name, value) in extra.iter().filter(|(_, value)| !value.is_sensitive()) {
+        option("-H", &format!("{name}: {}", value.to_str().unwrap_or_default()));
+    }
+    for (name, value) in headers.iter().filter_map(|pair| pair.split_once('=')) {
+        option("-H", &format!("{}: {value}", name.trim()));
+    }
+    if let Some(body) = body {
+        option("-H", &format!("{}: {}", HeaderName::from_static("content-type"), method.media()));
+        option("-d", &body.to_string());
+    }
+    if target.token.is_some() {
+        // Double quotes: the shell puts the token in.
+        let token = if options.token_origin.is_some() { "$(keyward print token)" } else { "$TOKEN" };
+        let fields = if client.uses_dpop() {
+            vec![format!("Authorization: DPoP {token}"), "DPoP: $PROOF".to_owned()]
+        } else {
+            vec![format!("X-Vault-Token: {token}")]
+        };
+        words.extend(fields.into_iter().flat_map(|field| ["-H".to_owned(), format!("\"{field}\"")]));
+    }
+    if extra.contains_key(GRANT_HEADER) {
+        words.extend(["-H".to_owned(), "\"Keyward-Grant: $GRANT\"".to_owned()]);
+    }
+    words.push(quoted(url.as_str()));
+    words.join(" ") + "\n"
+}

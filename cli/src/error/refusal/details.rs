@@ -1,0 +1,94 @@
+//! What a server of ours says about a refusal beside its words: a code, what is missing, and the decision's id. It stands in the
+//! problem documents of native endpoints, and in header fields on Vault's paths.
+
+use keyward_model::text::printable;
+use keyward_sdk::{Refusal, TokenSent};
+
+use super::stale;
+
+/// The server's hint, and the command that explains a denial.
+pub(crate) fn server_hints(refusal: &Refusal) -> Vec<String> {
+    let decision = refusal.details.decision.as_ref().filter(|_| refusal.status == 403);
+    let decision = decision.map(|id| format!("why: `keyward authz explain {}`", printable(id)));
+    refusal.details.hint.iter().map(|hint| printable(hint)).chain(decision).collect()
+}
+
+/// What a problem document means that says more than its status.
+pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)> {
+    let code = refusal.details.code.as_deref().filter(|_| refusal.details.is_problem)?;
+    let said = refusal.errors.join("; ");
+    Some(match (code, &refusal.token) {
+        ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::Yes(origin)) => {
+            let token =
+                origin.as_ref().map_or_else(|| "the token".to_owned(), |origin| format!("the token from {origin}"));
+            stale(&token, origin.as_deref(), &refusal.path)
+        }
+        ("UNAUTHENTICATED" | "INVALID_TOKEN", TokenSent::No) => {
+            let hint = "log in: `keyward login`, or set KEYWARD_TOKEN";
+            ("this needs a token, and none was sent".into(), vec![hint.into()])
+        }
+        ("ACCESS_DENIED", _) => {
+            let hint = "see whose token it is: `keyward token lookup`";
+            ("the token may not do this; nothing was done".into(), vec![hint.into()])
+        }
+        ("TENANT_MOUNT_MISMATCH", _) => (
+            "there is no mount of this name whose secrets you can use here".into(),
+            vec![
+                "a name begins with its mount, like secret/prod/app/db".into(),
+                "secrets in another store go by their URI, like openbao+kv2://legacy/app/db".into(),
+                "see what is mounted: `keyward secrets list`".into(),
+            ],
+        ),
+        // Their status says it all.
+        ("SEALED" | "RATE_LIMITED" | "PAYLOAD_TOO_LARGE", _) => return None,
+        _ if refusal.status >= 500 => return None,
+        _ => (format!("{} ({code})", lower(&said)), Vec::new()),
+    })
+}
+
+/// `text` as the middle of a sentence, unless it begins with an abbreviation.
+pub(crate) fn lower(text: &str) -> String {
+    let mut letters = text.chars();
+    match (letters.next(), letters.next()) {
+        (Some(first), Some(second)) if second.is_lowercase() || second == ' ' => {
+            first.to_lowercase().chain([second]).chain(letters).collect()
+        }
+        _ => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_api::error::{PROBLEM_TYPE_PREFIX, messages};
+    use keyward_sdk::ErrorDetails;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::error::CliError;
+
+    fn explained(status: u16, body: &Value, token: TokenSent) -> String {
+        let (errors, details) = (messages(body), Box::new(ErrorDetails::of_problem(body).unwrap()));
+        let (method, path) = ("POST", "grants".to_owned());
+        CliError::Refused(Refusal { status, method, path, errors, token, location: None, details }).explain()
+    }
+
+    #[test]
+    fn a_problem_document_is_told() {
+        let problem = |code: &str| {
+            json!({"type": format!("{PROBLEM_TYPE_PREFIX}{code}"), "title": "A title", "code": code, "hint": "needs the purpose `x`",
+                "decision_id": "ev_1"})
+        };
+        let yes = || TokenSent::Yes(None);
+        for (status, code, token, needle) in [
+            (403, "ACCESS_DENIED", yes(), "  needs the purpose `x`\n  why: `keyward authz explain ev_1`\n"),
+            (401, "INVALID_TOKEN", yes(), "unknown, expired or revoked"),
+            (401, "UNAUTHENTICATED", TokenSent::No, "keyward login"),
+            (409, "POLICY_VERSION_CONFLICT", yes(), "error: a title (POLICY_VERSION_CONFLICT)\n"),
+            (503, "UNAVAILABLE", yes(), "A title"),
+        ] {
+            let text = explained(status, &problem(code), token);
+            assert!(text.contains(needle), "{code}: {text}");
+        }
+        assert_eq!(ErrorDetails::of_problem(&json!({"errors": ["x"]})), None);
+    }
+}

@@ -1,0 +1,44 @@
+//! The flag `-header`.
+
+use keyward_sdk::header_value;
+use reqwest::header::{HeaderMap, HeaderName};
+
+use crate::error::CliError;
+
+/// The headers that people give. Those that carry tokens and settings have flags and variables of their own.
+pub(crate) fn own_headers(pairs: &[String]) -> Result<HeaderMap, CliError> {
+    let mut headers = HeaderMap::new();
+    for pair in pairs {
+        // What follows the name may be a secret, also where it was written as for `curl`: `Authorization: Bearer …`.
+        let word = pair.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)).next().unwrap_or_default();
+        let bad = || CliError::Usage(format!("-header takes `name=value`; there is no `=` behind `{word}`"));
+        let (name, value) = pair.split_once('=').ok_or_else(bad)?;
+        let known: HeaderName = name.trim().parse().map_err(|_| bad())?;
+        if known.as_str().starts_with("x-vault-") {
+            return Err(CliError::Usage(format!("`{name}` cannot be given with -header: it has a flag or a variable")));
+        }
+        headers.append(known, header_value(value, &format!("the header `{name}`"))?);
+    }
+    Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_of_ones_own() {
+        let headers = |pair: &str| own_headers(&[pair.to_owned()]);
+        assert_eq!(headers("x-request-id=a=b").unwrap()["x-request-id"], "a=b");
+        for bad in ["x", "=a", "a b=c", "X-Vault-Token=t", "a=b\nc"] {
+            assert!(headers(bad).is_err(), "{bad}");
+        }
+        for bad in ["Authorization: Bearer hunter2", "Authorization: Basic aHVudGVyMg=="] {
+            let error = headers(bad).unwrap_err().explain();
+            assert!(
+                error.contains("`Authorization`") && !error.contains("hunter2") && !error.contains("aHV"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! One import: planned with a dry run on the server, then applied.
+
+use keyward_api::import::{Begin, Hidden, Known, Source};
+use keyward_model::{Clock as _, SystemClock, Timestamp};
+use keyward_sdk::Client;
+use keyward_snapshot::Snapshot;
+
+use crate::names::Names;
+use crate::pass::{self, Plan};
+use crate::read::Reader;
+use crate::send::Sender;
+use crate::{Error, Report, rules, unsupported};
+
+/// The choices of the user; the flags of `keyward migrate open`.
+#[derive(Debug, Default)]
+pub struct Options {
+    /// Mounts to put at another path, each as `SOURCE=TARGET`.
+    pub mount: Vec<String>,
+    /// Policies to rename, each as `SOURCE=TARGET`.
+    pub policy: Vec<String>,
+    /// Paths at which local changes are overwritten; a trailing slash includes everything below.
+    pub replace: Vec<String>,
+    /// Whether to import root tokens.
+    pub root_tokens: bool,
+    /// Whether to continue although logins lose their second factor.
+    pub without_mfa: bool,
+    /// Whether to continue although policies, identities or revocation lists are rejected.
+    pub partial: bool,
+    /// Whether to continue although a later snapshot was imported before.
+    pub older: bool,
+}
+
+/// Receives messages for the user while an import runs.
+pub trait Reporter {
+    /// Replaces the progress line; an empty text clears it.
+    fn progress(&mut self, text: &str);
+
+    /// Shows a message that must remain visible.
+    fn report(&mut self, text: &str);
+}
+
+/// An import that is planned and has changed nothing yet.
+pub struct Import<'a> {
+    snapshot: &'a Snapshot,
+    options: &'a Options,
+    sender: Sender<'a>,
+    names: Names,
+    /// Both passes judge expiry by this time.
+    now: Timestamp,
+    plan: Plan,
+}
+
+impl<'a> Import<'a> {
+    /// Asks the server what the import would do. `client` is `None` if the server is not initialised.
+    ///
+    /// `ask_name` is called with each name conflict, and returns another name, or an empty one to give up.
+    ///
+    /// # Errors
+    /// The snapshot cannot be read, the server rejects a request, a conflict remains, or `ask_name` fails.
+    pub fn plan<E: From<Error>>(
+        client: Option<Client>,
+        snapshot: &'a Snapshot,
+        options: &'a Options,
+        reporter: &mut dyn Reporter,
+        mut ask_name: impl FnMut(&str) -> Result<String, E>,
+    ) -> Result<(Self, Report), E> {
+        let sender = Sender::new(client, snapshot, &options.replace)?;
+        let known = sender.known()?;
+        check(snapshot, &known, options)?;
+
+        let mut names = Names::new(snapshot, &known, options)?;
+        let now = SystemClock.now();
+        while !names.settle(&pass::clashes(&sender, &Reader::new(snapshot, &names, options, now))?, &mut ask_name)? {}
+        let reader = Reader::new(snapshot, &names, options, now);
+        let (plan, mut planned) = Plan::make(reporter, &sender, &reader)?;
+        sender.check_replace()?;
+        let mut strangers = pass::strangers(&sender, &reader)?;
+        if strangers.remove("default") {
+            planned
+                .warn("sys/policies/acl/default", "it was changed here, and imported tokens get what it allows".into());
+        }
+        names.refuse_strangers(&strangers)?;
+        rules::compare(&reader, &known, &mut planned)?;
+        unsupported::report(&reader, &mut planned)?;
+        Ok((Self { snapshot, options, sender, names, now, plan }, planned))
+    }
+
+    /// Sets the client for a server that was initialised after the planning.
+    pub fn connect(&mut self, client: Client) {
+        self.sender.connect(client);
+    }
+
+    /// Applies the plan. `done`, which starts as [`Report::again`], also records what was imported before an error.
+    ///
+    /// # Errors
+    /// The snapshot cannot be read, or the server rejects a request. Running the import again continues it.
+    pub fn apply(self, reporter: &mut dyn Reporter, done: &mut Report) -> Result<(), Error> {
+        let Self { snapshot, options, mut sender, names, now, plan } = self;
+        let token_key = snapshot.token_hmac_key()?.map(Hidden);
+        let index = snapshot.about().raft_index.unwrap_or_default();
+        sender.begin(&Begin { source: Source { index, ..names.source() }, token_key })?;
+        plan.carry_out(reporter, &sender, &Reader::new(snapshot, &names, options, now), done)
+    }
+}
+
+/// What somebody must have said that they want.
+fn check(snapshot: &Snapshot, known: &Known, options: &Options) -> Result<(), Error> {
+    let last = known.source.as_ref().map_or(0, |source| source.index);
+    if let Some(index) = snapshot.about().raft_index.filter(|index| *index < last && !options.older) {
+        return Err(Error::Blocked(format!(
+            "a later snapshot of this Vault was opened here (Raft index {last}; this one has {index}); nothing was changed\n\
+             this one would take back what came with that, and bring back tokens that were revoked since\n\
+             if that is what you want: -older"
+        )));
+    }
+    let enforced = snapshot.mfa_enforcements().map(|found| Ok(found?.name)).collect::<Result<Vec<_>, Error>>()?;
+    if !enforced.is_empty() && !options.without_mfa {
+        return Err(Error::Blocked(format!(
+            "log-ins of this Vault need a second factor ({}), and Keyward has none; nothing was changed\n\
+             to let these people in without one: -without-mfa",
+            Report::some_of(&enforced)
+        )));
+    }
+    Ok(())
+}

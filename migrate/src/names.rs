@@ -1,0 +1,244 @@
+//! Which path a mount of the snapshot has here, and which name a policy. The server remembers both for later snapshots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_api::import::{Known, Source};
+use keyward_model::text::printable;
+use keyward_snapshot::Snapshot;
+
+use super::Options;
+use super::report::Report;
+use crate::error::Error;
+
+/// Where the path of a mount stands within the paths of policies.
+const BEFORE_MOUNTS: [&str; 5] = ["", "sys/mounts/", "sys/internal/ui/mounts/", "sys/", "sys/leases/revoke-prefix/"];
+
+/// See the module.
+pub(super) struct Names {
+    /// With a slash at the end of both, and `auth/` before log-in methods.
+    mounts: BTreeMap<String, String>,
+    policies: BTreeMap<String, String>,
+    /// Paths of all mounts of the snapshot.
+    there: Vec<String>,
+    /// Names of all policies of the server.
+    here: BTreeSet<String>,
+}
+
+/// Something of the snapshot whose place is in use here.
+pub(super) enum Clash {
+    /// By its path there, and why.
+    Mount(String, String),
+    /// By its name there.
+    Policy(String),
+}
+
+impl Names {
+    /// What was chosen at earlier snapshots, and what the flags say.
+    ///
+    /// # Errors
+    /// A flag is malformed, or names no mount of the snapshot.
+    pub(super) fn new(snapshot: &Snapshot, known: &Known, options: &Options) -> Result<Self, Error> {
+        let methods = snapshot.auth_mounts().iter().map(|mount| format!("auth/{}", mount.path));
+        let there = snapshot.mounts().iter().map(|mount| mount.path.clone()).chain(methods).collect();
+        let Source { mounts, policies, .. } = known.source.clone().unwrap_or_default();
+        let mut names = Self { mounts, policies, there, here: known.policies.clone() };
+        for (from, to) in pairs("-mount", &options.mount)? {
+            let paths = [format!("{}/", trim(from)), format!("auth/{}/", trim(from))];
+            let Some(from) = paths.iter().find(|path| names.there.contains(path)) else {
+                let all = Report::some_of(&names.there);
+                return Err(Error::Invalid(format!("-mount: the snapshot has no mount `{from}`; it has {all}")));
+            };
+            names.move_mount(from, to)?;
+        }
+        for (from, to) in pairs("-policy", &options.policy)? {
+            names.rename_policy(from, to)?;
+        }
+        Ok(names)
+    }
+
+    /// What the server is to remember.
+    pub(super) fn source(&self) -> Source {
+        Source { index: 0, mounts: self.mounts.clone(), policies: self.policies.clone() }
+    }
+
+    /// Mounts that stand elsewhere here: their path there, and here.
+    pub(super) fn moved(&self) -> impl Iterator<Item = (&str, &str)> {
+        let moved = self.mounts.iter().filter(|(from, to)| from != to && self.there.contains(from));
+        moved.map(|(from, to)| (from.as_str(), to.as_str()))
+    }
+
+    /// Policies that have another name here: their name there, and here.
+    pub(super) fn renamed(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.policies.iter().filter(|(there, here)| there != here)
+    }
+
+    /// A path, or a pattern of a policy, as it is here.
+    pub(super) fn path(&self, there: &str) -> String {
+        let path = there.strip_prefix('/').unwrap_or(there);
+        for before in ["sys/policies/acl/", "sys/policy/"] {
+            if let Some(name) = path.strip_prefix(before).and_then(|name| self.policies.get(name)) {
+                return format!("{before}{name}");
+            }
+        }
+        for (from, to) in self.moved() {
+            let (bare, to_bare) = (from.trim_end_matches('/'), to.trim_end_matches('/'));
+            // `secret*` is about this mount only if no other begins so.
+            let is_alone = self.there.iter().all(|other| other == from || !other.starts_with(bare));
+            for before in BEFORE_MOUNTS.iter().filter(|before| **before != "sys/" || from.starts_with("auth/")) {
+                if let Some(rest) = path.strip_prefix(before).and_then(|path| path.strip_prefix(bare))
+                    && (rest.is_empty() || rest.starts_with('/') || (rest == "*" && is_alone))
+                {
+                    return format!("{before}{to_bare}{rest}");
+                }
+            }
+        }
+        there.to_owned()
+    }
+
+    /// The name that a policy has here.
+    pub(super) fn policy<'a>(&'a self, there: &'a str) -> &'a str {
+        self.policies.get(there).map_or(there, String::as_str)
+    }
+
+    /// Whether somebody said that the policy of this name here is to stand for the snapshot's.
+    pub(super) fn shares_policy(&self, name: &str) -> bool {
+        self.policies.get(name).is_some_and(|here| here == name && self.here.contains(name))
+    }
+
+    /// Whether nothing clashes. Otherwise `ask_name` is asked for other names, which are to be tried again.
+    ///
+    /// # Errors
+    /// It gives none.
+    pub(super) fn settle<E: From<Error>>(
+        &mut self,
+        clashes: &[Clash],
+        ask_name: &mut impl FnMut(&str) -> Result<String, E>,
+    ) -> Result<bool, E> {
+        let mut lines = Vec::new();
+        for clash in clashes {
+            if matches!(clash, Clash::Policy(name) if name == "default") {
+                lines.push("`default` was changed both there and here".into());
+                continue;
+            }
+            let (problem, flag, name) = match clash {
+                Clash::Mount(path, why) => {
+                    (format!("{path} cannot stand at {}: {why}", self.path(path)), "mount", trim(path))
+                }
+                Clash::Policy(name) => {
+                    (format!("another policy here is called `{}`", self.policy(name)), "policy", &**name)
+                }
+            };
+            let problem = printable(&problem);
+            let answer = ask_name(&problem)?;
+            match clash {
+                _ if answer.is_empty() => {
+                    let other =
+                        name.strip_prefix("auth/").map_or(format!("vault-{name}"), |name| format!("auth/vault-{name}"));
+                    lines.push(printable(&format!("{problem}; give it another name, such as -{flag}={name}={other}")));
+                }
+                Clash::Mount(path, _) => self.move_mount(path, &answer)?,
+                Clash::Policy(name) => self.rename_policy(name, &answer)?,
+            }
+        }
+        if lines.is_empty() {
+            return Ok(clashes.is_empty());
+        }
+        if clashes.iter().any(|clash| matches!(clash, Clash::Policy(_))) {
+            lines.push(
+                "-policy=NAME=NAME uses the policy that is here; -replace=sys/policies/acl/NAME replaces it".into(),
+            );
+        }
+        Err(Error::Blocked(format!("names of the snapshot are in use here; nothing was changed\n{}", lines.join("\n")))
+            .into())
+    }
+
+    /// Stops where names that grant nothing in the snapshot would grant something here.
+    ///
+    /// # Errors
+    /// There are such names.
+    pub(super) fn refuse_strangers(&self, strangers: &BTreeSet<String>) -> Result<(), Error> {
+        let Some(first) = strangers.first() else { return Ok(()) };
+        Err(Error::Blocked(printable(&format!(
+            "roles, users or tokens of the snapshot name policies that it does not have, and that exist here: {}; nothing was changed\n\
+             to keep them without these rights: -policy={first}=vault-{first}\n\
+             to give them these rights: -policy={first}={first}",
+            Report::some_of(strangers)
+        ))))
+    }
+
+    fn move_mount(&mut self, from: &str, to: &str) -> Result<(), Error> {
+        let to = match (from.starts_with("auth/"), trim(to).strip_prefix("auth/")) {
+            (true, name) => format!("auth/{}/", name.unwrap_or(trim(to))),
+            (false, None) => format!("{}/", trim(to)),
+            (false, Some(_)) => {
+                return Err(Error::Invalid(format!("{from} holds secrets, and cannot stand below auth/")));
+            }
+        };
+        if ["sys/", "identity/", "cubbyhole/", "auth/token/"].contains(&from) {
+            return Err(Error::Invalid(format!("{from} cannot stand elsewhere")));
+        }
+        if to.contains(['"', '\\', '*', '+', '{']) || to.contains(char::is_control) {
+            return Err(Error::Invalid(format!("policies cannot name a mount at `{}`", printable(&to))));
+        }
+        self.mounts.insert(from.to_owned(), to);
+        Ok(())
+    }
+
+    fn rename_policy(&mut self, from: &str, to: &str) -> Result<(), Error> {
+        let (from, to) = (from.to_lowercase(), to.to_lowercase());
+        if to == "root" || from == "root" || (from != to && (from == "default" || to == "default")) {
+            return Err(Error::Invalid("-policy: `root` and `default` keep their names".into()));
+        }
+        self.policies.insert(from, to);
+        Ok(())
+    }
+}
+
+fn trim(path: &str) -> &str {
+    path.trim_matches('/')
+}
+
+fn pairs<'a>(flag: &str, given: &'a [String]) -> Result<Vec<(&'a str, &'a str)>, Error> {
+    let pair = |text: &'a String| {
+        let pair = text.split_once('=').map(|(from, to)| (from.trim(), to.trim()));
+        pair.filter(|(from, to)| !trim(from).is_empty() && !trim(to).is_empty())
+            .ok_or_else(|| Error::Invalid(format!("{flag} takes the name there and the name here, as in {flag}=a=b")))
+    };
+    given.iter().map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_follow_their_mounts() {
+        let there = ["secret/", "team/", "teams/", "auth/approle/", "policy/"].map(String::from).to_vec();
+        let mut names = Names {
+            mounts: BTreeMap::new(),
+            policies: [("app".into(), "old".into())].into(),
+            there,
+            here: BTreeSet::new(),
+        };
+        for (from, to) in [("secret/", "/old/"), ("team/", "secret"), ("auth/approle/", "vault"), ("policy/", "p")] {
+            names.move_mount(from, to).unwrap();
+        }
+        for (there, here) in [
+            ("secret/data/*", "old/data/*"),
+            ("/secret/data/a", "old/data/a"),
+            ("secret", "old"),
+            ("secret*", "old*"),
+            ("secrets/a", "secrets/a"),
+            ("team/a", "secret/a"),
+            ("team*", "team*"),
+            ("+/data/a", "+/data/a"),
+            ("sys/mounts/secret/tune", "sys/mounts/old/tune"),
+            ("auth/approle/role/+/secret-id", "auth/vault/role/+/secret-id"),
+            ("sys/auth/approle", "sys/auth/vault"),
+            ("sys/policy/a", "sys/policy/a"),
+            ("sys/policies/acl/app", "sys/policies/acl/old"),
+        ] {
+            assert_eq!(names.path(there), here);
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The two passes over a snapshot, and the order of things in them.
+//!
+//! Whatever restricts comes before whoever it restricts: policies and entities before roles and tokens. So a run that is cut off
+//! gives nobody more rights than the snapshot does.
+
+use std::collections::{BTreeSet, HashMap};
+
+use keyward_api::import::{Done, Outcome};
+
+use super::item::{ImportItem, Sort, State};
+use super::names::Clash;
+use super::read::{Reader, Sink};
+use super::report::Report;
+use super::send::{Queue, Scope, Sender};
+use crate::Reporter;
+use crate::error::Error;
+
+/// What the first pass found.
+pub(super) struct Plan {
+    /// What would become of each thing that the snapshot has, by the UUID of its mount and its name. `None`: it is not sent.
+    outcomes: Outcomes,
+    /// What came earlier and is gone there, in the order of its removal.
+    gone: Vec<(Scope, Vec<String>)>,
+}
+
+type Outcomes = HashMap<Option<String>, HashMap<String, Option<Outcome>>>;
+
+/// One pass.
+struct Pass<'a, 'b> {
+    reporter: &'a mut dyn Reporter,
+    sender: &'a Sender<'b>,
+    report: &'a mut Report,
+    outcomes: &'a mut Outcomes,
+    /// Mounts in which something could not be read: what seems gone there may not be.
+    incomplete: BTreeSet<Option<String>>,
+    count: u64,
+}
+
+impl Plan {
+    /// Asks the server what would happen.
+    ///
+    /// # Errors
+    /// The snapshot cannot be read; refused.
+    pub(super) fn make(
+        reporter: &mut dyn Reporter,
+        sender: &Sender<'_>,
+        reader: &Reader<'_>,
+    ) -> Result<(Self, Report), Error> {
+        let (mut outcomes, mut report) = (Outcomes::new(), Report::default());
+        let mut pass = Pass {
+            reporter,
+            sender,
+            report: &mut report,
+            outcomes: &mut outcomes,
+            incomplete: BTreeSet::new(),
+            count: 0,
+        };
+        pass.all(reader)?;
+        let mut fixed = sender.names(None)?.names;
+        // A mount that was being moved says nothing about what it has.
+        for mount in reader.snapshot.mounts().iter().chain(reader.snapshot.auth_mounts()).filter(|mount| mount.tainted)
+        {
+            fixed.retain(|name| name.strip_prefix("sys/mounts/") != Some(&mount.uuid));
+        }
+        let mut gone = Vec::new();
+        for uuid in fixed.iter().filter_map(|name| name.strip_prefix("sys/mounts/")) {
+            let (came, uuid) = (sender.names(Some(uuid))?, Some(uuid.to_owned()));
+            let Some((path, engine)) = came.mount else { continue };
+            let is_refused = pass.outcome(None, &format!("sys/mounts/{}", uuid.as_deref().unwrap_or_default()))
+                == Some(Outcome::Refused);
+            // A log-in that cannot be read is removed; a secret is not.
+            let is_whole = !pass.incomplete.contains(&uuid) || path.starts_with("auth/");
+            if !is_refused && is_whole {
+                gone.push((Scope { uuid, path, engine: Some(engine), planned: None }, came.names));
+            }
+        }
+        gone.push((Scope::default(), fixed));
+        for (scope, names) in &mut gone {
+            names.retain(|name| pass.outcomes.get(&scope.uuid).is_none_or(|there| !there.contains_key(name)));
+            names.sort_by_key(|name| std::cmp::Reverse(Sort::of(scope.engine.as_deref(), name)));
+        }
+        pass.remove(&gone, |_| true)?;
+        reporter.progress("");
+        Ok((Self { outcomes, gone }, report))
+    }
+
+    /// Makes it happen. What is gone makes room first; a token may have children that go on, and a policy may still deny.
+    ///
+    /// # Errors
+    /// Refused as a whole.
+    pub(super) fn carry_out(
+        mut self,
+        reporter: &mut dyn Reporter,
+        sender: &Sender<'_>,
+        reader: &Reader<'_>,
+        report: &mut Report,
+    ) -> Result<(), Error> {
+        let mut pass =
+            Pass { reporter, sender, report, outcomes: &mut self.outcomes, incomplete: BTreeSet::new(), count: 0 };
+        let goes_last = |sort| matches!(sort, Sort::Token | Sort::Policy);
+        pass.remove(&self.gone, |sort| !goes_last(sort))?;
+        pass.all(reader)?;
+        pass.remove(&self.gone, goes_last)
+    }
+}
+
+impl Pass<'_, '_> {
+    fn all(&mut self, reader: &Reader<'_>) -> Result<(), Error> {
+        let (fixed, mounts) = (Scope::default(), reader.mounts()?);
+        // One that moves may make room for a new one.
+        let mut things: Vec<_> = mounts.iter().map(|mount| mount.item()).collect();
+        things.sort_by_key(|thing| self.outcome(None, &thing.name) == Some(Outcome::New));
+        self.some(&fixed, |sink| things.into_iter().try_for_each(sink))?;
+        self.restrictions(reader, &fixed, |sink| reader.policies(sink).and_then(|()| reader.identity(sink)))?;
+        self.some(&fixed, |sink| reader.settings(sink))?;
+        for mount in &mounts {
+            let (outcome, content) = (self.outcome(None, &mount.item().name), &mount.content);
+            if matches!(outcome, Some(Outcome::Refused | Outcome::Taken)) {
+                continue;
+            }
+            let planned = matches!(outcome, Some(Outcome::New | Outcome::Updated)).then(|| content.clone());
+            let (uuid, engine) = (Some(mount.there.uuid.clone()), Some(content.kind.clone()));
+            let scope = Scope { uuid, path: content.path.clone(), engine, planned };
+            self.restrictions(reader, &scope, |sink| reader.revocations(mount.there, sink))?;
+            self.some(&scope, |sink| reader.contents(mount, sink))?;
+        }
+        self.some(&fixed, |sink| reader.token_roles(sink).and_then(|()| reader.tokens(sink)))
+    }
+
+    fn remove(&mut self, gone: &[(Scope, Vec<String>)], is_due: impl Fn(Sort) -> bool) -> Result<(), Error> {
+        for (scope, names) in gone {
+            let mut due = names.iter().filter(|name| is_due(Sort::of(scope.engine.as_deref(), name)));
+            self.some(scope, |sink| {
+                due.try_for_each(|name| {
+                    let mount = name.strip_prefix("sys/mounts/").filter(|_| scope.uuid.is_none());
+                    let mount = mount.and_then(|uuid| gone.iter().find(|(of, _)| of.uuid.as_deref() == Some(uuid)));
+                    sink(ImportItem {
+                        label: mount.map(|(of, _)| of.path.clone()),
+                        ..ImportItem::with(name.clone(), State::Gone)
+                    })
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Sends things without which others may have more rights than in the snapshot. If one is refused, those do not come.
+    fn restrictions(
+        &mut self,
+        reader: &Reader<'_>,
+        scope: &Scope,
+        read: impl FnOnce(Sink<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let before = self.report.refused();
+        self.some(scope, read)?;
+        if self.sender.dry_run || reader.options.partial || self.report.refused() == before {
+            return Ok(());
+        }
+        self.reporter.progress("");
+        self.reporter.report(&self.report.refusals());
+        Err(Error::Blocked(
+            "policies, identities or revocation lists cannot be kept here, so the log-ins and tokens after them did not come\n\
+             without them somebody may have more rights than in the snapshot; remove the cause, or go on with -partial"
+                .into(),
+        ))
+    }
+
+    /// Sends what `read` gives.
+    fn some(&mut self, scope: &Scope, read: impl FnOnce(Sink<'_>) -> Result<(), Error>) -> Result<(), Error> {
+        let mut queue = Queue::default();
+        read(&mut |thing| {
+            let is_secret = matches!(Sort::of(scope.engine.as_deref(), &thing.name), Sort::Kv1 | Sort::Kv2);
+            let planned = self.outcome(scope.uuid.as_ref(), &thing.name).filter(|_| is_secret);
+            match thing.state {
+                State::Comes { .. } if planned == Some(Outcome::Same) => {
+                    self.note(scope, thing, Some(Done::new(Outcome::Same, None)));
+                }
+                State::Comes { .. } | State::Gone => self.send(scope, queue.push(thing))?,
+                _ => self.note(scope, thing, None),
+            }
+            Ok(())
+        })?;
+        self.send(scope, queue.take())
+    }
+
+    fn send(&mut self, scope: &Scope, things: Vec<ImportItem>) -> Result<(), Error> {
+        if things.is_empty() {
+            return Ok(());
+        }
+        for (done, thing) in self.sender.send(scope, &things)?.into_iter().zip(things) {
+            self.note(scope, thing, Some(done));
+        }
+        let doing = if self.sender.dry_run { "compared" } else { "sent" };
+        self.reporter.progress(&format!("{doing} {}", self.count));
+        Ok(())
+    }
+
+    fn note(&mut self, scope: &Scope, thing: ImportItem, done: Option<Done>) {
+        self.count += 1;
+        self.report.add(scope, &thing, done.as_ref());
+        match thing.state {
+            State::Unreadable(_) => drop(self.incomplete.insert(scope.uuid.clone())),
+            State::Comes { .. } | State::Stays(_) => {
+                self.outcomes.entry(scope.uuid.clone()).or_default().insert(thing.name, done.map(|done| done.outcome));
+            }
+            State::BuiltIn | State::Ended | State::Gone => {}
+        }
+    }
+
+    fn outcome(&self, uuid: Option<&String>, name: &str) -> Option<Outcome> {
+        *self.outcomes.get(&uuid.cloned())?.get(name)?
+    }
+}
+
+/// Mounts and policies whose names something else has here. Their holders must not get what is here by accident.
+///
+/// # Errors
+/// The snapshot cannot be read; refused.
+pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Clash>, Error> {
+    let mut clashes = Vec::new();
+    for mount in reader.mounts()? {
+        if let Some(why) = taken(sender, mount.item())? {
+            clashes.push(Clash::Mount(mount.path, why));
+        }
+    }
+    for (name, text) in reader.policy_texts()? {
+        let thing = ImportItem::new(format!("sys/policies/acl/{}", reader.names.policy(&name)), &text);
+        if !reader.names.shares_policy(&name) && taken(sender, thing)?.is_some() {
+            clashes.push(Clash::Policy(name));
+        }
+    }
+    Ok(clashes)
+}
+
+/// Policies that somebody in the snapshot holds, that it does not have, and that exist here. After the first pass.
+///
+/// # Errors
+/// As [`clashes`].
+pub(super) fn strangers(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTreeSet<String>, Error> {
+    let (there, mut strangers) = (reader.policy_texts()?, BTreeSet::new());
+    for name in reader.seen.borrow().policies.iter().filter(|name| !there.contains_key(*name)) {
+        if !reader.names.shares_policy(name) && sender.has_own_policy(reader.names.policy(name))? {
+            strangers.insert(name.clone());
+        }
+    }
+    Ok(strangers)
+}
+
+/// Why the place of a thing is taken, if it is.
+fn taken(sender: &Sender<'_>, thing: ImportItem) -> Result<Option<String>, Error> {
+    let done = sender.send(&Scope::default(), &[thing])?.pop();
+    Ok(done.filter(|done| done.outcome == Outcome::Taken).map(|done| done.note.unwrap_or_default()))
+}

@@ -1,0 +1,263 @@
+//! From a snapshot to things, with the paths and names that they have here.
+
+mod secrets;
+
+mod logins;
+
+mod tokens;
+
+mod identity;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyward_api::import::content::{self, Lifetimes, Lockout};
+use keyward_model::Timestamp;
+use keyward_snapshot::{Error as SnapshotError, Mount, PolicyKind, Snapshot};
+
+use super::Options;
+use super::item::{ImportItem, State};
+use super::names::Names;
+use super::rules;
+use crate::error::Error;
+
+/// Takes each thing as it is read.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(ImportItem) -> Result<(), Error>;
+
+/// Combinations of policies that are remembered, to compare what they allow.
+const COMBINATIONS_MAX: usize = 4096;
+/// Log-in methods that Keyward has.
+const METHODS: [&str; 6] = ["approle", "userpass", "jwt", "oidc", "kubernetes", "cert"];
+/// Policies that Vault makes for itself, beside `default`.
+const BUILT_IN: [&str; 4] = ["response-wrapping", "control-group", "default-ceiling", "root"];
+
+/// See the module.
+pub(super) struct Reader<'a> {
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) names: &'a Names,
+    pub(super) options: &'a Options,
+    /// What has ended by then does not come.
+    pub(super) now: Timestamp,
+    /// What was seen on the way.
+    pub(super) seen: RefCell<Seen>,
+}
+
+/// What only shows while things are read.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// Policies that somebody holds, by their names there.
+    pub(super) policies: BTreeSet<String>,
+    /// Those that somebody holds together.
+    pub(super) combinations: BTreeSet<Vec<String>>,
+    /// Token roles that give policies which they do not name.
+    pub(super) open_roles: BTreeSet<String>,
+    /// Entries in the cubbyholes of tokens that come.
+    pub(super) cubbyholes: u64,
+}
+
+/// A mount that comes.
+pub(super) struct Mounted<'a> {
+    pub(super) there: &'a Mount,
+    /// Its path there, with `auth/` before a log-in method.
+    pub(super) path: String,
+    pub(super) content: content::Mount,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(snapshot: &'a Snapshot, names: &'a Names, options: &'a Options, now: Timestamp) -> Self {
+        Self { snapshot, names, options, now, seen: RefCell::default() }
+    }
+
+    /// The engine that a mount has here, if it comes.
+    pub(super) fn engine(mount: &Mount, is_method: bool) -> Option<&str> {
+        let engine = match mount.kv_version() {
+            _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
+            Some(2) => Some("kv2"),
+            Some(_) => Some(if mount.kind == "generic" { "generic" } else { "kv1" }),
+            None => None,
+        };
+        engine.filter(|_| !mount.tainted)
+    }
+
+    /// The mounts that come: secrets first, so that nobody logs in before they are here.
+    ///
+    /// # Errors
+    /// The settings of one cannot be read; two would stand at one path.
+    pub(super) fn mounts(&self) -> Result<Vec<Mounted<'a>>, Error> {
+        let engines = self.snapshot.mounts().iter().map(|mount| (mount, ""));
+        let mut all: Vec<Mounted<'a>> = Vec::new();
+        for (there, room) in engines.chain(self.snapshot.auth_mounts().iter().map(|mount| (mount, "auth/"))) {
+            let Some(engine) = Self::engine(there, !room.is_empty()) else { continue };
+            let path = format!("{room}{}", there.path);
+            let content = self.mount(there, engine, self.names.path(&path))?;
+            let nests = |other: &&Mounted<'_>| {
+                other.content.path.starts_with(&content.path) || content.path.starts_with(&other.content.path)
+            };
+            if let Some(other) = all.iter().find(nests) {
+                return Err(Error::Invalid(format!("{path} and {} cannot both stand at {}", other.path, content.path)));
+            }
+            all.push(Mounted { there, path, content });
+        }
+        Ok(all)
+    }
+
+    fn mount(&self, there: &Mount, engine: &str, path: String) -> Result<content::Mount, Error> {
+        let config = &there.config;
+        let lists = [
+            ("audit_non_hmac_request_keys", &config.audit_non_hmac_request_keys),
+            ("audit_non_hmac_response_keys", &config.audit_non_hmac_response_keys),
+            ("passthrough_request_headers", &config.passthrough_request_headers),
+            ("allowed_response_headers", &config.allowed_response_headers),
+        ];
+        let kv = if engine == "kv2" { self.snapshot.kv2_config(there)? } else { Default::default() };
+        Ok(content::Mount {
+            token_type: if path.starts_with("auth/") && config.token_type != "default" {
+                config.token_type
+            } else {
+                ""
+            }
+            .into(),
+            path,
+            kind: engine.to_owned(),
+            description: there.description.clone(),
+            accessor: there.accessor.clone(),
+            options: Some(there.options.clone()).filter(|options| !options.is_empty()),
+            lifetimes: lifetimes(there),
+            listing_visibility: config.listing_visibility.clone(),
+            local: there.local,
+            lists: lists.into_iter().map(|(name, list)| (name.to_owned(), list.clone())).collect(),
+            lockout: config.user_lockout.map(|lockout| Lockout {
+                threshold: u32::try_from(lockout.threshold).unwrap_or(u32::MAX),
+                duration_s: signed(lockout.duration),
+                reset_s: signed(lockout.counter_reset),
+                disabled: lockout.disabled,
+            }),
+            kv: content::KvConfig {
+                max_versions: kv.max_versions,
+                cas_required: kv.cas_required,
+                metadata_cas_required: kv.metadata_cas_required,
+                delete_version_after: kv.delete_version_after.max(-1),
+            },
+        })
+    }
+
+    /// What is in a mount.
+    ///
+    /// # Errors
+    /// What `sink` refuses; something cannot be read without which others would have more rights.
+    pub(super) fn contents(&self, mount: &Mounted<'_>, sink: Sink<'_>) -> Result<(), Error> {
+        if mount.path.starts_with("auth/") { self.method(mount.there, sink) } else { self.secrets(mount.there, sink) }
+    }
+
+    /// The ACL policies that come, by their names there, with their texts here.
+    ///
+    /// # Errors
+    /// One cannot be read, or cannot follow its mounts.
+    pub(super) fn policy_texts(&self) -> Result<BTreeMap<String, content::Policy>, Error> {
+        let mut texts = BTreeMap::new();
+        for policy in self.snapshot.policies() {
+            let policy = policy?;
+            let is_own =
+                BUILT_IN.contains(&policy.name.as_str()) || (policy.name == "default" && rules::is_stock(&policy.text));
+            if policy.kind == PolicyKind::Acl && !is_own && policy.end.is_none_or(|end| end > self.now) {
+                let text = rules::follow(&policy.name, &policy.text, self.names)?;
+                // Without templates the settings have no effect, and would only make equal policies differ.
+                let is_templated = keyward_policy::parse(&text).is_ok_and(|parsed| parsed.is_templated());
+                let content = content::Policy {
+                    text,
+                    expires: policy.end,
+                    allow_slashes_in_templates: is_templated && policy.allow_slashes_in_templates,
+                    allow_wildcards_in_templates: is_templated && policy.allow_wildcards_in_templates,
+                };
+                texts.insert(policy.name, content);
+            }
+        }
+        Ok(texts)
+    }
+
+    /// All policies, also those that stay.
+    ///
+    /// # Errors
+    /// As [`Reader::policy_texts`]; two would have one name.
+    pub(super) fn policies(&self, sink: Sink<'_>) -> Result<(), Error> {
+        let (mut texts, mut taken) = (self.policy_texts()?, BTreeSet::new());
+        for policy in self.snapshot.policies() {
+            let policy = policy?;
+            let here = self.names.policy(&policy.name);
+            let name = format!("sys/policies/acl/{here}");
+            if !taken.insert(here.to_owned()) {
+                return Err(Error::Invalid(format!("-policy: two policies would be called `{here}`")));
+            }
+            sink(match texts.remove(&policy.name) {
+                Some(_) if self.names.shares_policy(&policy.name) => {
+                    ImportItem::with(name, State::Stays("the policy that is here stands for it".into()))
+                }
+                Some(text) => ImportItem::new(name, &text),
+                None if policy.kind != PolicyKind::Acl => {
+                    let why = "Keyward has no Sentinel, so what it refused is allowed here; write it as a rule";
+                    ImportItem::with(name, State::Stays(why.into()))
+                }
+                None if policy.end.is_some() => ImportItem::with(name, State::Ended),
+                None => ImportItem::with(name, State::BuiltIn).called(policy.name.clone()),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// What else the server keeps for itself: password policies, and the lifetimes of the token store.
+    ///
+    /// # Errors
+    /// What `sink` refuses; one cannot be read.
+    pub(super) fn settings(&self, sink: Sink<'_>) -> Result<(), Error> {
+        for policy in self.snapshot.password_policies() {
+            let policy = policy?;
+            sink(ImportItem::new(format!("sys/policies/password/{}", policy.name), &policy.text))?;
+        }
+        match self.token_store().map(lifetimes).filter(|set| *set != Lifetimes::default()) {
+            Some(set) => sink(ImportItem::new("sys/auth/token/tune".into(), &set)),
+            None => Ok(()),
+        }
+    }
+
+    fn token_store(&self) -> Option<&'a Mount> {
+        self.snapshot.auth_mounts().iter().find(|mount| mount.kind == "token")
+    }
+
+    /// The names here of policies that somebody holds.
+    fn held(&self, there: &[String]) -> Vec<String> {
+        let mut seen = self.seen.borrow_mut();
+        seen.policies.extend(there.iter().cloned());
+        if seen.combinations.len() < COMBINATIONS_MAX {
+            seen.combinations.insert(there.to_vec());
+        }
+        there.iter().map(|name| self.names.policy(name).to_owned()).collect()
+    }
+}
+
+impl Mounted<'_> {
+    /// The mount itself.
+    pub(super) fn item(&self) -> ImportItem {
+        ImportItem::new(format!("sys/mounts/{}", self.there.uuid), &self.content).called(self.content.path.clone())
+    }
+}
+
+/// What `make` makes of an item. One that cannot be read does not keep the others.
+fn or_unreadable<T>(
+    item: Result<T, SnapshotError>,
+    make: impl FnOnce(T) -> Result<ImportItem, Error>,
+) -> Result<ImportItem, Error> {
+    match item {
+        Err(error @ SnapshotError::Entry { .. }) => {
+            Ok(ImportItem::with(String::new(), State::Unreadable(error.to_string())))
+        }
+        item => make(item?),
+    }
+}
+
+fn lifetimes(mount: &Mount) -> Lifetimes {
+    Lifetimes { default_s: signed(mount.config.default_lease_ttl), max_s: signed(mount.config.max_lease_ttl) }
+}
+
+fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}

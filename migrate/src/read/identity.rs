@@ -1,0 +1,85 @@
+//! Entities, aliases, groups and their members.
+
+use std::collections::HashSet;
+
+use keyward_api::import::content::{self, TOKEN_STORE};
+use keyward_snapshot::{Alias, Group};
+
+use super::{Reader, Sink};
+use crate::error::Error;
+use crate::item::{ImportItem, State};
+
+const NO_METHOD: &str = "the log-in method of the alias stays behind";
+
+impl Reader<'_> {
+    /// # Errors
+    /// What `sink` refuses; one cannot be read, and it may be disabled or have a policy that denies.
+    pub(in super::super) fn identity(&self, sink: Sink<'_>) -> Result<(), Error> {
+        let mut known = HashSet::new();
+        for entity in self.snapshot.entities() {
+            let entity = entity?;
+            let content = content::Entity {
+                name: entity.name,
+                policies: self.held(&entity.policies),
+                metadata: entity.metadata,
+                disabled: entity.disabled,
+                created: entity.created.unwrap_or_default(),
+                merged: entity.merged_entity_ids,
+            };
+            sink(ImportItem::new(format!("identity/entity/id/{}", entity.id), &content))?;
+            for alias in &entity.aliases {
+                let name = format!("identity/entity-alias/id/{}", alias.id);
+                sink(match self.alias(&entity.id, alias) {
+                    Some(content) => ImportItem::new(name, &content),
+                    None => ImportItem::with(name, State::Stays(NO_METHOD.into())),
+                })?;
+            }
+            known.insert(entity.id);
+        }
+        let groups = self.snapshot.groups().collect::<Result<Vec<_>, _>>()?;
+        for group in &groups {
+            sink(self.group(group))?;
+            known.insert(group.id.clone());
+        }
+        for group in &groups {
+            let entities = group.member_entity_ids.iter().map(|member| (&group.id, "entity", member));
+            let parents = group.parent_group_ids.iter().map(|parent| (parent, "group", &group.id));
+            for (group, sort, member) in entities.chain(parents) {
+                if known.contains(group) && known.contains(member) {
+                    sink(ImportItem::new(format!("identity/group-member/{group}/{sort}/{member}"), &true))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn group(&self, group: &Group) -> ImportItem {
+        let alias = group.alias.as_ref().and_then(|alias| Some((alias.id.clone(), self.alias(&group.id, alias)?)));
+        let note = (group.alias.is_some() && alias.is_none())
+            .then(|| format!("{NO_METHOD}, so no log-in changes its members"));
+        let content = content::Group {
+            name: group.name.clone(),
+            external: group.external,
+            policies: self.held(&group.policies),
+            metadata: group.metadata.clone(),
+            alias,
+            created: group.created.unwrap_or_default(),
+        };
+        ImportItem::new(format!("identity/group/id/{}", group.id), &content).noting(note)
+    }
+
+    /// `None` if its method does not come.
+    fn alias(&self, owner: &str, alias: &Alias) -> Option<content::Alias> {
+        let method = self.snapshot.auth_mounts().iter().find(|mount| mount.accessor == alias.mount_accessor)?;
+        let mount =
+            if method.kind == "token" { TOKEN_STORE } else { Self::engine(method, true).and(Some(&*method.uuid))? };
+        Some(content::Alias {
+            owner: owner.to_owned(),
+            mount: mount.to_owned(),
+            name: alias.name.clone(),
+            metadata: alias.metadata.clone(),
+            custom_metadata: alias.custom_metadata.clone(),
+            created: alias.created.unwrap_or_default(),
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! What log-in methods keep, and the roles of the token store.
+
+use std::collections::BTreeSet;
+
+use keyward_api::import::Hidden;
+use keyward_api::import::content::{ROLE_KEY, SecretId};
+use keyward_snapshot::{AppRole, Definition, Mount};
+use serde_json::Value;
+
+use super::{Reader, Sink, or_unreadable, signed};
+use crate::error::Error;
+use crate::item::{ImportItem, State};
+
+impl Reader<'_> {
+    /// The revocation lists of a mount, if it has any.
+    ///
+    /// # Errors
+    /// What `sink` refuses; one cannot be read.
+    pub(in super::super) fn revocations(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
+        if mount.kind != "cert" {
+            return Ok(());
+        }
+        for list in self.snapshot.crls(mount) {
+            let list = list?;
+            let note = list.url.map(|url| format!("Keyward does not fetch {url}: write each new list to this path"));
+            sink(ImportItem::new(format!("crls/{}", list.name), &list.serials.join(" ")).noting(note))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn method(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
+        match mount.kind.as_str() {
+            "approle" => return self.approles(mount, sink),
+            "userpass" => {
+                for user in self.snapshot.users(mount) {
+                    sink(or_unreadable(user, |user| {
+                        self.defined("", &user.definition, &[("password_hash", user.bcrypt.expose())])
+                    })?)?;
+                }
+            }
+            _ => {}
+        }
+        self.definitions(mount, "", sink)
+    }
+
+    /// # Errors
+    /// What `sink` refuses.
+    pub(in super::super) fn token_roles(&self, sink: Sink<'_>) -> Result<(), Error> {
+        self.token_store().map_or(Ok(()), |store| self.definitions(store, "auth/token/", sink))
+    }
+
+    fn definitions(&self, mount: &Mount, before: &str, sink: Sink<'_>) -> Result<(), Error> {
+        let mut found = self.snapshot.definitions(mount);
+        found.try_for_each(|definition| sink(or_unreadable(definition, |found| self.defined(before, &found, &[]))?))
+    }
+
+    fn approles(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
+        for role in self.snapshot.approles(mount) {
+            let mut read = None;
+            sink(or_unreadable(role, |role| {
+                let role = read.insert(role);
+                self.defined(
+                    "",
+                    &role.definition,
+                    &[("role_id", role.role_id.expose()), (ROLE_KEY, role.hmac_key.expose())],
+                )
+            })?)?;
+            let Some(role) = read else { continue };
+            for secret in self.snapshot.secret_ids(mount, &role) {
+                sink(or_unreadable(secret, |secret| Ok(self.secret_id(&role, secret)))?)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn secret_id(&self, role: &AppRole, secret: keyward_snapshot::SecretId) -> ImportItem {
+        let name = format!("secret-id/{}/{}", role.name, secret.accessor);
+        if secret.end.is_some_and(|end| end <= self.now) {
+            return ImportItem::with(name, State::Ended);
+        }
+        let content = SecretId {
+            role_key: Hidden::new(role.hmac_key.expose()),
+            hmac: Hidden::new(hex::encode(secret.hmac.expose())),
+            created: secret.created.unwrap_or_default(),
+            updated: secret.updated.unwrap_or_default(),
+            expires: secret.end,
+            ttl_s: signed(secret.ttl),
+            uses: signed(secret.num_uses),
+            metadata: secret.metadata,
+            cidr_list: secret.cidr_list,
+            token_bound_cidrs: secret.token_bound_cidrs,
+        };
+        ImportItem::new(name, &content)
+    }
+
+    /// The parameters of a write, with `more`, and with the names that policies have here.
+    fn defined(&self, before: &str, definition: &Definition, more: &[(&str, &str)]) -> Result<ImportItem, Error> {
+        let unreadable = || Error::Snapshot(format!("{} of the snapshot cannot be read", definition.path));
+        let Ok(Value::Object(mut body)) = serde_json::from_slice(definition.body.expose()) else {
+            return Err(unreadable());
+        };
+        for name in ["token_policies", "allowed_policies", "disallowed_policies"] {
+            let Some(list) = body.get_mut(name) else { continue };
+            let there: Vec<String> = serde_json::from_value(list.take()).map_err(|_| unreadable())?;
+            *list = match name {
+                "disallowed_policies" => {
+                    let both: BTreeSet<_> = there.iter().flat_map(|name| [name, self.names.policy(name)]).collect();
+                    both.into_iter().collect()
+                }
+                _ => self.held(&there).into(),
+            };
+        }
+        // Vault stores defaults for OCSP also where it is off.
+        if body.get("ocsp_enabled") == Some(&Value::Bool(false)) {
+            body.retain(|name, _| !name.starts_with("ocsp_"));
+        }
+        let has = |name: &str| body.get(name).and_then(Value::as_array).is_some_and(|list| !list.is_empty());
+        let is_open = has("allowed_policies_glob")
+            || (!has("allowed_policies") && (has("disallowed_policies") || has("disallowed_policies_glob")));
+        if is_open {
+            self.seen.borrow_mut().open_roles.insert(format!("{before}{}", definition.path));
+        }
+        let note = ((has("allowed_policies_glob") || has("disallowed_policies_glob"))
+            && self.names.renamed().next().is_some())
+        .then(|| "its patterns of policies do not follow -policy: check them".to_owned());
+        body.extend(more.iter().map(|(name, text)| ((*name).to_owned(), (*text).into())));
+        Ok(ImportItem::new(format!("{before}{}", definition.path), &body).noting(note))
+    }
+}

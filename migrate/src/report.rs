@@ -1,0 +1,304 @@
+//! What comes over and what does not, for people and for programs.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use keyward_api::import::{Done, Outcome};
+use keyward_model::text::printable;
+use keyward_snapshot::Snapshot;
+use serde_json::{Map, Value, json};
+
+use super::item::{ImportItem, Sort, State};
+use super::send::Scope;
+
+/// Names that the table shows for one remark, and that are kept of it for programs.
+const SHOWN_MAX: usize = 5;
+const NAMED_MAX: usize = 10_000;
+
+/// The counts and remarks of one pass over a snapshot.
+#[derive(Default)]
+pub struct Report {
+    rows: BTreeMap<Sort, Row>,
+    remarks: BTreeMap<(Topic, String), Named>,
+    /// Remarks about the snapshot as a whole, which a second pass does not find again.
+    general: BTreeMap<(Topic, String), Named>,
+}
+
+#[derive(Default)]
+struct Row {
+    there: u64,
+    outcomes: BTreeMap<Outcome, u64>,
+    versions: u64,
+    stay: u64,
+    ended: u64,
+    /// Names of those that the old server made for itself.
+    built_in: Vec<String>,
+}
+
+/// What a remark is about, in the order in which they are shown.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Topic {
+    Stays,
+    Refused,
+    Differs,
+    Removed,
+    Kept,
+    Outdated,
+    Conflict,
+}
+
+#[derive(Clone, Default)]
+struct Named {
+    count: usize,
+    names: Vec<String>,
+}
+
+impl Topic {
+    /// Its name for programs, and its heading.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Stays => ("stays", "Stays behind:"),
+            Self::Refused => ("refused", "Cannot be kept here:"),
+            Self::Differs => ("differs", "Is different here:"),
+            Self::Removed => ("removed", "Is removed here:"),
+            Self::Kept => ("kept", "Stays as it is here:"),
+            Self::Outdated => {
+                ("outdated", "Its change cannot be kept here, so it is still as an earlier snapshot had it:")
+            }
+            Self::Conflict => ("conflict", "Stays as it is here, unless -replace=PATH names it:"),
+        }
+    }
+}
+
+impl Named {
+    fn add(&mut self, name: &str) {
+        self.count += 1;
+        if self.names.len() < NAMED_MAX {
+            self.names.push(name.to_owned());
+        }
+    }
+
+    fn shown(&self) -> String {
+        let mut names: Vec<&str> = self.names.iter().map(String::as_str).collect();
+        names.sort_unstable();
+        let first = names[..names.len().min(SHOWN_MAX)].join(", ");
+        if self.count > SHOWN_MAX { format!("{first} and {} more", self.count - SHOWN_MAX) } else { first }
+    }
+}
+
+impl Report {
+    /// The first few of some names.
+    pub(super) fn some_of<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+        let mut named = Named::default();
+        names.into_iter().for_each(|name| named.add(name));
+        printable(&named.shown())
+    }
+
+    /// An empty one for the second pass.
+    pub fn again(&self) -> Self {
+        Self { general: self.general.clone(), ..Self::default() }
+    }
+
+    /// Notes something that has no place here.
+    pub(super) fn leave(&mut self, name: &str, why: String) {
+        self.general.entry((Topic::Stays, why)).or_default().add(name);
+    }
+
+    /// Notes something that comes and behaves otherwise.
+    pub(super) fn warn(&mut self, name: &str, how: String) {
+        self.general.entry((Topic::Differs, how)).or_default().add(name);
+    }
+
+    /// Counts a thing, with what the server said of it if it was sent.
+    pub(super) fn add(&mut self, scope: &Scope, thing: &ImportItem, done: Option<&Done>) {
+        let (sort, shown) = (Sort::of(scope.engine.as_deref(), &thing.name), || scope.shown(thing));
+        let mut remark = |topic, text: &str| self.remarks.entry((topic, text.to_owned())).or_default().add(&shown());
+        if let State::Unreadable(why) = &thing.state {
+            return remark(Topic::Refused, why);
+        }
+        let (row, is_gone) = (self.rows.entry(sort).or_default(), matches!(thing.state, State::Gone));
+        row.there += u64::from(!is_gone);
+        let Some(Done { mut outcome, note, outdated }) = done.cloned() else {
+            return match &thing.state {
+                State::BuiltIn => row.built_in.push(shown()),
+                State::Stays(why) => {
+                    row.stay += 1;
+                    remark(Topic::Stays, why);
+                }
+                _ => row.ended += 1,
+            };
+        };
+        match outcome {
+            Outcome::Same if is_gone => return,
+            // An application that moved early keeps its token alive here, while it runs out there.
+            Outcome::Conflict if is_gone && sort == Sort::Token => {
+                outcome = Outcome::Kept;
+                remark(Topic::Kept, "ended there, and was renewed or used here; revoke it if it was revoked there");
+            }
+            Outcome::Conflict if !is_gone && matches!(sort, Sort::Token | Sort::SecretId) => {
+                outcome = Outcome::Kept;
+                remark(Topic::Kept, "revoked or used up here");
+            }
+            Outcome::Conflict if is_gone => remark(Topic::Conflict, "removed there, and changed here"),
+            Outcome::Conflict => remark(Topic::Conflict, "changed there, and changed or removed here"),
+            Outcome::Taken => remark(Topic::Conflict, note.as_deref().unwrap_or("made here, and there, too")),
+            Outcome::Kept => remark(Topic::Kept, "changed or removed here only"),
+            Outcome::Removed => remark(Topic::Removed, "the snapshot no longer has it"),
+            Outcome::Refused if outdated => {
+                remark(Topic::Outdated, note.as_deref().unwrap_or_default());
+            }
+            Outcome::Refused => remark(Topic::Refused, note.as_deref().unwrap_or_default()),
+            Outcome::New | Outcome::Updated | Outcome::Same => {
+                let State::Comes { values, note: own, .. } = &thing.state else { return };
+                [own, &note].into_iter().flatten().for_each(|note| remark(Topic::Differs, note));
+                row.versions += if outcome == Outcome::Same { 0 } else { values.len() as u64 };
+            }
+        }
+        *row.outcomes.entry(outcome).or_default() += 1;
+    }
+
+    /// How many things were refused so far.
+    pub(super) fn refused(&self) -> u64 {
+        self.total(&[Outcome::Refused])
+    }
+
+    /// Those, for people.
+    pub(super) fn refusals(&self) -> String {
+        remarks(self.remarks.iter().filter(|((topic, _), _)| matches!(topic, Topic::Refused | Topic::Outdated)))
+    }
+
+    /// Whether anything comes or goes.
+    pub fn changes_anything(&self) -> bool {
+        self.total(&[Outcome::New, Outcome::Updated, Outcome::Removed]) > 0
+    }
+
+    /// Whether somebody has to decide something, or something did not come that `planned` had come.
+    pub fn needs_attention(&self, planned: &Self) -> bool {
+        self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated) || self.surprises(planned).next().is_some()
+    }
+
+    /// For people, before anything happens.
+    pub fn table(&self) -> String {
+        let mut text = format!("{:22}{:>6}   comes over\n", "", "there");
+        for (sort, row) in self.rows.iter().filter(|(_, row)| row.there > 0 || !row.outcomes.is_empty()) {
+            writeln!(text, "{:22}{:>6}   {}", sort.names().1, row.there, row.shown()).ok();
+        }
+        let mut all: Vec<_> = self.general.iter().chain(&self.remarks).collect();
+        all.sort_by_key(|((topic, _), named)| (*topic, named.names.first()));
+        let is_cut = all.iter().any(|(_, named)| named.count > SHOWN_MAX);
+        text + &remarks(all) + if is_cut { "\n-format=json has all names.\n\n" } else { "\n" }
+    }
+
+    /// For people, afterwards.
+    pub fn conclusion(&self, planned: &Self, took: Duration) -> String {
+        let surprises = remarks(self.surprises(planned));
+        let end = match (self.needs_attention(planned), self.changes_anything()) {
+            (true, _) => "but for what is named above".to_owned(),
+            (false, true) => {
+                "applications can use this server now with the tokens and log-ins that they have".to_owned()
+            }
+            (false, false) => "nothing had changed".to_owned(),
+        };
+        let gap = if surprises.is_empty() { "" } else { "\n" };
+        format!("{surprises}{gap}done in {:.1} s; {end}\n", took.as_secs_f64())
+    }
+
+    /// For programs.
+    pub fn document(&self, snapshot: &Snapshot, dry_run: bool) -> Value {
+        let about = snapshot.about();
+        let counts: Map<_, _> =
+            self.rows.iter().map(|(sort, row)| (sort.names().0.to_owned(), row.document(*sort))).collect();
+        let remark = |((topic, text), named): (&(Topic, String), &Named)| json!({ "kind": topic.names().0, "text": text, "count": named.count, "names": named.names });
+        json!({
+            "source": {
+                "product": about.product.to_string(),
+                "version": about.version,
+                "cluster_name": about.cluster_name,
+                "cluster_id": about.cluster_id,
+                "raft_index": about.raft_index,
+                "taken": about.taken.map(|taken| taken.rfc3339()),
+            },
+            "dry_run": dry_run,
+            "complete": true,
+            "init": null,
+            "counts": counts,
+            "remarks": self.general.iter().chain(&self.remarks).map(remark).collect::<Vec<_>>(),
+        })
+    }
+
+    fn total(&self, outcomes: &[Outcome]) -> u64 {
+        self.rows.values().flat_map(|row| outcomes.iter().map(|outcome| row.count(*outcome))).sum()
+    }
+
+    /// What the first pass did not say, or said of fewer.
+    fn surprises<'a>(&'a self, planned: &'a Self) -> impl Iterator<Item = (&'a (Topic, String), &'a Named)> {
+        self.remarks.iter().filter(|(key, named)| {
+            matches!(key.0, Topic::Refused | Topic::Outdated | Topic::Conflict)
+                && planned.remarks.get(key).is_none_or(|said| said.count < named.count)
+        })
+    }
+}
+
+impl Row {
+    fn count(&self, outcome: Outcome) -> u64 {
+        self.outcomes.get(&outcome).copied().unwrap_or_default()
+    }
+
+    fn shown(&self) -> String {
+        let mut text = (self.count(Outcome::New) + self.count(Outcome::Updated)).to_string();
+        if self.versions > 0 {
+            write!(text, ", with {} version{}", self.versions, if self.versions == 1 { "" } else { "s" }).ok();
+        }
+        for (count, what) in [
+            (self.count(Outcome::Updated), "of them changed"),
+            (self.count(Outcome::Same), "here already"),
+            (self.count(Outcome::Removed), "removed"),
+            (self.count(Outcome::Kept), "changed here"),
+            (self.count(Outcome::Conflict) + self.count(Outcome::Taken), "in conflict"),
+            (self.count(Outcome::Refused), "refused"),
+            (self.stay, "left behind"),
+            (self.ended, "ended"),
+        ] {
+            if count > 0 {
+                write!(text, "; {count} {what}").ok();
+            }
+        }
+        if !self.built_in.is_empty() {
+            write!(text, "; the server's own stay ({})", Report::some_of(&self.built_in)).ok();
+        }
+        text
+    }
+
+    fn document(&self, sort: Sort) -> Value {
+        let mut counts = json!({
+            "there": self.there,
+            "new": self.count(Outcome::New),
+            "updated": self.count(Outcome::Updated),
+            "same": self.count(Outcome::Same),
+            "removed": self.count(Outcome::Removed),
+            "kept": self.count(Outcome::Kept),
+            "conflict": self.count(Outcome::Conflict) + self.count(Outcome::Taken),
+            "refused": self.count(Outcome::Refused),
+            "stays": self.stay + self.built_in.len() as u64,
+            "ended": self.ended,
+        });
+        if sort == Sort::Kv2 {
+            counts["versions"] = self.versions.into();
+        }
+        counts
+    }
+}
+
+/// Remarks under their headings.
+fn remarks<'a>(all: impl IntoIterator<Item = (&'a (Topic, String), &'a Named)>) -> String {
+    let (mut text, mut heading) = (String::new(), None);
+    for ((topic, remark), named) in all {
+        if heading.replace(*topic) != Some(*topic) {
+            writeln!(text, "\n{}", topic.names().1).ok();
+        }
+        let line = format!("{}: {remark}", named.shown());
+        writeln!(text, "  {}", printable(&line).replace('\n', "\\n")).ok();
+    }
+    text
+}

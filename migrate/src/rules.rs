@@ -1,0 +1,229 @@
+//! The texts of policies follow their mounts, and what they decide otherwise here is named.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use keyward_api::import::Known;
+use keyward_model::Timestamp;
+use keyward_model::text::printable;
+use keyward_policy::{Acl, Capabilities, Operation, Policy, Rule, Subject};
+use keyward_snapshot::Product;
+
+use super::names::Names;
+use super::read::Reader;
+use super::report::Report;
+use crate::error::Error;
+
+/// What the `default` that a Vault begins with is about.
+const STOCK: [&str; 14] = [
+    "auth/token/lookup-self",
+    "auth/token/renew-self",
+    "auth/token/revoke-self",
+    "sys/capabilities-self",
+    "sys/internal/ui/",
+    "sys/renew",
+    "sys/leases/renew",
+    "sys/leases/lookup",
+    "sys/wrapping/",
+    "sys/tools/hash",
+    "sys/control-group/request",
+    "cubbyhole/",
+    "identity/entity/",
+    "identity/oidc/provider/",
+];
+
+/// What it has had in every release.
+const ALWAYS: [&str; 6] = [
+    "auth/token/lookup-self",
+    "auth/token/renew-self",
+    "auth/token/revoke-self",
+    "cubbyhole/*",
+    "sys/wrapping/wrap",
+    "sys/wrapping/unwrap",
+];
+
+/// Whether no operator added rules to a `default` or removed some, so that Keyward's own does the same.
+pub(super) fn is_stock(text: &str) -> bool {
+    let is_stock = |rule: &Rule| {
+        let is_own = rule.path.contains("{{identity.entity.");
+        let is_known = STOCK.iter().any(|path| rule.path.starts_with(path))
+            || (is_own && rule.path.starts_with("agent-registry/"));
+        is_known
+            && !rule.capabilities.contains(Capabilities::DENY)
+            && (is_own || !rule.path.starts_with("identity/entity/"))
+    };
+    let has_all = |rules: &[Rule]| ALWAYS.iter().all(|path| rules.iter().any(|rule| rule.path == *path));
+    keyward_policy::parse(text).is_ok_and(|policy| policy.rules.iter().all(is_stock) && has_all(&policy.rules))
+}
+
+/// The text of a policy with the paths that mounts have here. Comments and layout stay.
+///
+/// # Errors
+/// A path is written in a way that cannot be replaced, so the policy would be about another mount.
+pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Error> {
+    // The server takes all rights from the holders of one that does not parse.
+    let Ok(mut policy) = keyward_policy::parse(text) else { return Ok(text.to_owned()) };
+    let moved: BTreeMap<_, _> = policy.rules.iter().map(|rule| (rule.path.clone(), names.path(&rule.path))).collect();
+    let parts = text.split('"').map(|part| moved.get(part).map_or(part, String::as_str));
+    let followed = parts.collect::<Vec<_>>().join("\"");
+    for rule in &mut policy.rules {
+        rule.path = names.path(&rule.path);
+    }
+    if keyward_policy::parse(&followed).is_ok_and(|followed| followed == policy) {
+        return Ok(followed);
+    }
+    Err(Error::Blocked(printable(&format!(
+        "the policy `{name}` cannot follow a mount to its new path; nothing was changed\n\
+         write its paths in Vault in quotes and without escapes, or open the snapshot in a server where the mounts keep their paths"
+    ))))
+}
+
+/// Names what policies and token roles allow or refuse here and not there.
+///
+/// # Errors
+/// A policy cannot be read.
+pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -> Result<(), Error> {
+    let mounts = reader.mounts()?;
+    let others = || known.mounts.iter().filter(|path| mounts.iter().all(|mount| mount.content.path != **path));
+    let has_followed = |rule: &Rule| {
+        reader
+            .names
+            .moved()
+            .any(|(_, to)| rule.path.starts_with(to) || rule.path.strip_suffix('*') == to.strip_suffix('/'))
+    };
+    let mut policies = BTreeMap::new();
+    for (there, text) in reader.policy_texts()? {
+        let Ok(mut policy) = keyward_policy::parse(&text.text) else { continue };
+        let shown = format!("sys/policies/acl/{}", reader.names.policy(&there));
+        if text.text.contains("mfa_methods") {
+            report.warn(&shown, "its `mfa_methods` ask for no second factor here".into());
+        }
+        if text.allow_slashes_in_templates && reader.snapshot.about().product == Product::Vault {
+            let remark = "its template values may contain `/`, as by default in Vault; if Vault's configuration has \
+                          deny_slash_in_templated_paths, set allow_slashes_in_identity_templates=false";
+            report.warn(&shown, remark.into());
+        }
+        if text.allow_wildcards_in_templates {
+            let remark = "`*` and `+` in its template values are wildcards, as at the source; if callers can choose \
+                          these values, set allow_wildcards_in_identity_templates=false";
+            report.warn(&shown, remark.into());
+        }
+        for (name, _) in reader.names.renamed().filter(|(name, _)| text.text.contains(&format!("\"{name}\""))) {
+            report.warn(&shown, format!("its parameters may name the policy `{name}`, and do not follow -policy"));
+        }
+        policy.rules.iter_mut().for_each(|rule| rule.path = without_templates(&rule.path));
+        let acl = compiled(&[Arc::new(policy.clone())]);
+        for other in others().filter(|other| acl.has_access_under(other)) {
+            report.warn(&shown, format!("it also reaches {other}, which is not from the snapshot"));
+        }
+        for rule in policy.rules.iter().filter(|rule| rule.path.contains(['*', '+']) && !has_followed(rule)) {
+            for (from, to) in reader.names.moved().filter(|(from, to)| reaches(rule, from) != reaches(rule, to)) {
+                report.warn(&shown, format!("its rule for `{}` does not follow {from} to {to}", rule.path));
+            }
+        }
+        policies.insert(there, Arc::new(policy));
+    }
+    let came: BTreeSet<&str> = policies.keys().map(|there| reader.names.policy(there)).chain(["default"]).collect();
+    let own: Vec<_> = known.policies.iter().filter(|name| !came.contains(name.as_str())).collect();
+    for role in reader.seen.borrow().open_roles.iter().filter(|_| !own.is_empty()) {
+        report.warn(
+            role,
+            format!("it may also give policies that are not from the snapshot: {}", Report::some_of(own.clone())),
+        );
+    }
+    if reader.snapshot.about().product != Product::Vault {
+        return Ok(());
+    }
+    let has_no_lists = |path: &str| {
+        let below = mounts.iter().filter(|mount| mount.content.kind == "kv2");
+        below.filter_map(|mount| path.strip_prefix(&mount.content.path)).any(|rest| !rest.starts_with("metadata/"))
+    };
+    let (seen, mut said) = (reader.seen.borrow(), BTreeSet::new());
+    let singles = policies.keys().map(std::slice::from_ref);
+    for together in singles.chain(seen.combinations.iter().map(Vec::as_slice)) {
+        let (names, held): (Vec<_>, Vec<_>) = together
+            .iter()
+            .filter_map(|name| Some((reader.names.policy(name), Arc::clone(policies.get(name)?))))
+            .unzip();
+        for (path, allowed_here) in other_lists(&held).into_iter().filter(|(path, _)| !has_no_lists(path)) {
+            if said.insert((path.clone(), allowed_here)) {
+                let [allows, refuses] = if allowed_here { ["Keyward", "Vault"] } else { ["Vault", "Keyward"] };
+                let text = format!(
+                    "{allows} lets it list {path} and {refuses} does not; a rule for this very path decides alike in both"
+                );
+                report.warn(&format!("sys/policies/acl/{}", names.join(" with ")), text);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Folders whose listing is decided otherwise, and whether it is allowed here. Of rules with wildcards, Vault takes the best for
+/// the folder's name without its slash first, and Keyward the best for the name with it.
+fn other_lists(policies: &[Arc<Policy>]) -> BTreeSet<(String, bool)> {
+    let acl = compiled(policies);
+    let names =
+        policies.iter().flat_map(|policy| &policy.rules).map(|rule| rule.path.trim_end_matches('*').trim_matches('/'));
+    let differs = |name: &str| {
+        let folder = format!("{name}/");
+        let ours = acl.deciding(Operation::List, &folder).filter(|rule| rule.path != folder || name.contains('+'))?;
+        let theirs = acl.deciding(Operation::List, name)?;
+        (ours.grants != theirs.grants).then_some((folder, ours.grants))
+    };
+    names.filter(|name| !name.is_empty()).filter_map(differs).collect()
+}
+
+/// Whether a rule is about anything in a mount, to allow or to deny.
+fn reaches(rule: &Rule, mount: &str) -> bool {
+    let rules = vec![Rule { capabilities: Capabilities::READ, expires: None, ..rule.clone() }];
+    compiled(&[Arc::new(Policy { rules, ..Policy::default() })]).has_access_under(mount)
+}
+
+fn compiled(policies: &[Arc<Policy>]) -> Acl {
+    Acl::new(policies, Timestamp(0), &Subject::default())
+}
+
+/// A path as it is for some caller.
+fn without_templates(path: &str) -> String {
+    let mut parts = path.split("{{");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |path, part| format!("{path}NAME{}", part.split_once("}}").map_or("", |(_, rest)| rest)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn policy(rules: &[(&str, &str)]) -> String {
+        rules.iter().map(|(path, may)| format!("path \"{path}\" {{ capabilities = [\"{may}\"] }}\n")).collect()
+    }
+
+    #[test]
+    fn lists_that_vault_decides_otherwise_are_found() {
+        for (rules, expected) in [
+            (&[("secret/metadata/+", "list"), ("secret/metadata/*", "read")][..], &[("secret/metadata/+/", false)][..]),
+            (&[("secret/metadata/app/*", "list"), ("secret/*", "read")], &[("secret/metadata/app/", true)]),
+            (&[("secret/metadata/app/*", "deny"), ("secret/*", "list")], &[("secret/metadata/app/", false)]),
+            (&[("secret/metadata/app/*", "list"), ("secret/*", "read"), ("secret/metadata/app/", "list")], &[]),
+            (&[("secret/metadata/app/*", "list"), ("secret/data/app/*", "read")], &[]),
+        ] {
+            let found = other_lists(&[Arc::new(keyward_policy::parse(&policy(rules)).unwrap())]);
+            assert_eq!(
+                found.iter().map(|(path, here)| (path.as_str(), *here)).collect::<Vec<_>>(),
+                expected,
+                "{rules:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_default_with_rules_of_an_operator_is_not_stock() {
+        assert!(is_stock(keyward_policy::DEFAULT_POLICY));
+        assert!(!is_stock(&policy(&[("auth/token/lookup-self", "read")])));
+        for rule in
+            [("secret/data/shared", "read"), ("cubbyhole/*", "deny"), ("identity/entity/*", "read"), ("*", "read")]
+        {
+            assert!(!is_stock(&[keyward_policy::DEFAULT_POLICY, &policy(&[rule])].concat()), "{rule:?}");
+        }
+    }
+}

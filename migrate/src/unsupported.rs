@@ -1,0 +1,64 @@
+//! What has no place in Keyward, with what to do about it.
+
+use keyward_snapshot::Mount;
+
+use super::read::Reader;
+use super::report::Report;
+use crate::error::Error;
+
+/// Adds all of it to the report.
+///
+/// # Errors
+/// Something of it cannot be read.
+pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Error> {
+    let snapshot = reader.snapshot;
+    for (mounts, room) in [(snapshot.mounts(), ""), (snapshot.auth_mounts(), "auth/")] {
+        let stays = |mount: &&Mount| !mount.is_builtin() && Reader::engine(mount, !room.is_empty()).is_none();
+        for mount in mounts.iter().filter(stays) {
+            let why = match (mount.tainted, room, &mount.kind) {
+                (true, ..) => "it was being removed or moved; take a later snapshot if it is needed".into(),
+                (_, "", kind) => format!("Keyward has no {kind} engine; keep a Vault or OpenBao for it"),
+                (_, _, kind) => format!("Keyward has no log-in by {kind}; give its users another method"),
+            };
+            report.leave(&format!("{room}{}", mount.path), why);
+        }
+    }
+    for lease in snapshot.leases() {
+        let lease = lease?;
+        let (path, _) = lease.id.rsplit_once('/').unwrap_or((&lease.id, ""));
+        let why = format!(
+            "leases of {path}: nobody revokes their accounts; run `vault lease revoke -prefix {path}` before Vault stops, or remove them"
+        );
+        report.leave(lease.account.as_deref().unwrap_or(&lease.id), why);
+    }
+    for quota in snapshot.quotas() {
+        let quota = quota?;
+        let why = match quota.kind.as_str() {
+            "rate-limit" => "a quota; write it anew if this server needs it",
+            _ => "Keyward does not limit the number of leases",
+        };
+        report.leave(&format!("sys/quotas/{}/{}", quota.kind, quota.name), why.into());
+    }
+    for enforcement in snapshot.mfa_enforcements() {
+        report.leave(
+            &format!("identity/mfa/login-enforcement/{}", enforcement?.name),
+            "log-ins have no second factor here".into(),
+        );
+    }
+    for consumer in snapshot.oidc_consumers() {
+        report.leave(&format!("identity/oidc/{}", consumer?), "Keyward issues no identity tokens".into());
+    }
+    for device in snapshot.audit_devices()? {
+        report.leave(
+            &format!("sys/audit/{}", device.path),
+            "Keyward always keeps an audit; `audit.stream` sends it on".into(),
+        );
+    }
+    let cubbyholes = reader.seen.borrow().cubbyholes;
+    if cubbyholes > 0 {
+        report
+            .leave("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) end with the old server"));
+    }
+    report.leave("batch tokens", "no snapshot has them; whoever holds one logs in again".into());
+    Ok(())
+}

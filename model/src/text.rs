@@ -1,0 +1,55 @@
+//! Text from outside the program: files saved by editors, pasted values, and names shown on a terminal.
+
+/// Decodes text as editors save it: UTF-8 with or without a byte-order mark, or UTF-16 with one.
+///
+/// # Errors
+/// The text is in another encoding; the message names the line.
+pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
+    match bytes.as_slice() {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => match String::from_utf8(bytes) {
+            Ok(text) => Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned()),
+            Err(error) => {
+                let before = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
+                let line = before.filter(|byte| **byte == b'\n').count() + 1;
+                Err(format!("line {line} is not UTF-8: save the file in that encoding"))
+            }
+        },
+    }
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>());
+    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "begins as UTF-16 and is not: save the file in UTF-8".into())
+}
+
+/// `text` without what comes along when it is copied: blanks, line ends, the byte-order mark of editors on Windows.
+pub fn pasted(text: &str) -> &str {
+    text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}' | '\0'))
+}
+
+/// Escapes control characters except line feeds, so that stored text cannot send commands to a terminal.
+pub fn printable(text: &str) -> String {
+    if !text.contains(|c: char| c.is_control() && c != '\n') {
+        return text.to_owned();
+    }
+    text.chars()
+        .map(|c| if c.is_control() && c != '\n' { c.escape_default().to_string() } else { c.to_string() })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_utf8_and_utf16() {
+        for bytes in [&b"a"[..], b"\xef\xbb\xbfa", b"\xff\xfea\0", b"\xfe\xff\0a"] {
+            assert_eq!(decode(bytes.to_vec()).unwrap(), "a");
+        }
+        assert!(decode(b"a\n\xe4".to_vec()).unwrap_err().starts_with("line 2 "));
+        assert!(decode(b"\xff\xfea".to_vec()).is_err());
+    }
+}

@@ -1,0 +1,503 @@
+//! One HTTP conversation: a request with its token, and the answer or the reason why there is none.
+
+mod address;
+mod dpop;
+mod fault;
+mod forward;
+mod header;
+mod retry;
+mod upload;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyward_api::error::{carries_data, messages};
+use keyward_model::Secret;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use reqwest::Url;
+use reqwest::blocking::Response as HttpResponse;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use serde::Serialize;
+use serde_json::Value;
+
+use self::address::{authority_of, parse_proxy, resolve, set_name};
+pub use self::address::{is_loopback, parse_address};
+pub use self::dpop::DpopSigner;
+use self::fault::{diagnose, said_https};
+pub use self::header::header_value;
+use crate::error::{Error, ErrorDetails, Fault, Refusal, TokenSent, Unreachable};
+use crate::{Method, Options, Request, Response, Setting, Target, tls};
+
+/// Everything but what RFC 3986 calls unreserved, and the separator.
+const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+
+/// How long an answer that comes in pieces may take: the server ends it sooner.
+const STREAM_MAX: Duration = Duration::from_secs(3600);
+
+/// The field of the header that carries a grant's handle.
+pub const GRANT_HEADER: &str = "keyward-grant";
+
+/// A client for one address.
+pub struct Client {
+    http: reqwest::blocking::Client,
+    /// Fields of the header that every request has beside those of the target.
+    extra: HeaderMap,
+    /// How often a write is sent again whose outcome the server does not know.
+    again_max: usize,
+    /// The token's field in the header.
+    token: Option<HeaderValue>,
+    /// The key that requests prove.
+    sender: Option<Arc<DpopSigner>>,
+    target: Arc<Target>,
+    options: Arc<Options>,
+    base: Url,
+    wrap_ttl: Option<HeaderValue>,
+}
+
+impl Client {
+    /// Prepares a client; nothing is sent yet.
+    ///
+    /// # Errors
+    /// An address that is no HTTP URL, a token that no header can carry, TLS files that cannot be used.
+    pub fn new(target: Target) -> Result<Self, Error> {
+        Self::with(target, Options::default())
+    }
+
+    /// The same with what people add.
+    ///
+    /// # Errors
+    /// As [`Client::new`], and options that cannot be used.
+    pub fn with(target: Target, options: Options) -> Result<Self, Error> {
+        let mut base = parse_address(&target.address)?;
+        let mut headers = options.headers.clone();
+        headers.insert("x-vault-request", HeaderValue::from_static("true"));
+        let mut token = None;
+        if let Some(secret) = &target.token {
+            let from = options.token_origin.as_ref().map_or_else(String::new, |origin| format!(" from {origin}"));
+            let mut value = header_value(secret.expose(), &format!("the token{from}"))?;
+            value.set_sensitive(true);
+            token = Some(value);
+        }
+        if let Some(namespace) = &target.namespace {
+            headers.insert("x-vault-namespace", header_value(namespace, "the namespace")?);
+        }
+        let wrap_ttl = target.wrap_ttl.as_deref().map(|ttl| header_value(ttl, "the wrap TTL")).transpose()?;
+        let mut builder = reqwest::blocking::Client::builder()
+            .tls_backend_preconfigured(tls::configure(&target.trust, target.identity.as_ref())?)
+            .user_agent(concat!("keyward/", env!("CARGO_PKG_VERSION")))
+            // A redirect would carry the token to another host.
+            .redirect(reqwest::redirect::Policy::none())
+            .http1_only()
+            .timeout(target.timeout);
+        if let Some(proxy) = &options.proxy {
+            builder = builder.proxy(parse_proxy(proxy)?);
+        } else if is_loopback(&base) {
+            builder = builder.no_proxy();
+        }
+        if let Some(name) = options.server_name.as_ref().filter(|_| base.scheme() == "https") {
+            if options.proxy.is_some() {
+                return Err(Error::Invalid(format!("{} does not go together with a proxy", name.origin)));
+            }
+            let (host, found) = (authority_of(&base), resolve(&base));
+            let found = found.ok_or_else(|| {
+                let Setting { value, origin } = target.address.clone();
+                unreachable_at(value, origin, Fault::UnknownHost, &options)
+            })?;
+            headers.insert("host", header_value(&host, "the address")?);
+            set_name(&mut base, name)?;
+            builder = builder.resolve_to_addrs(&name.value, &found);
+        }
+        let http = builder
+            .default_headers(headers)
+            .build()
+            .map_err(|error| Error::Local(format!("cannot set up HTTP: {error}")))?;
+        Ok(Self {
+            http,
+            extra: HeaderMap::new(),
+            again_max: retry::RETRIES_MAX,
+            token,
+            sender: None,
+            target: Arc::new(target),
+            options: Arc::new(options),
+            base,
+            wrap_ttl,
+        })
+    }
+
+    /// The same client for what a command asks on its own account: it must read those answers, so none is wrapped.
+    pub fn plain(&self) -> Self {
+        let (target, options) = (Arc::clone(&self.target), Arc::clone(&self.options));
+        let (http, extra, base) = (self.http.clone(), self.extra.clone(), self.base.clone());
+        let (token, sender) = (self.token.clone(), self.sender.clone());
+        Self { http, extra, again_max: self.again_max, token, sender, target, options, base, wrap_ttl: None }
+    }
+
+    /// The same client for another node of the cluster: same token, same authorities.
+    ///
+    /// # Errors
+    /// As [`Client::with`].
+    pub fn at(&self, address: Setting) -> Result<Self, Error> {
+        let own = &*self.target;
+        let target = Target {
+            address,
+            trust: own.trust.clone(),
+            identity: own.identity.clone(),
+            token: own.token.as_ref().map(|token| Secret::new(token.expose().clone())),
+            namespace: own.namespace.clone(),
+            wrap_ttl: None,
+            timeout: own.timeout,
+        };
+        Self::with(target, Options::clone(&self.options))
+    }
+
+    /// The same client, whose requests prove this key.
+    pub fn proving(mut self, sender: Option<Arc<DpopSigner>>) -> Self {
+        self.sender = sender;
+        self
+    }
+
+    /// The same client for requests that use this grant. Each is sent once: a repetition would take another use, or say that
+    /// there was one.
+    ///
+    /// # Errors
+    /// No header can carry the handle.
+    pub fn using(mut self, handle: &Secret<String>) -> Result<Self, Error> {
+        let mut value = header_value(handle.expose(), "the grant's handle")?;
+        value.set_sensitive(true);
+        self.extra.insert(GRANT_HEADER, value);
+        self.again_max = 0;
+        Ok(self)
+    }
+
+    /// The same client, whose requests have this field in their header.
+    pub fn with_header(mut self, name: &'static str, value: &'static str) -> Self {
+        self.extra.insert(name, HeaderValue::from_static(value));
+        self
+    }
+
+    /// The target this client was made for.
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// The options this client was made with.
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// The headers added by [`Client::using`] and [`Client::with_header`].
+    pub fn added_headers(&self) -> &HeaderMap {
+        &self.extra
+    }
+
+    /// The TTL with which responses are wrapped, if they are.
+    pub fn wrap_ttl(&self) -> Option<&str> {
+        self.target.wrap_ttl.as_deref().filter(|_| self.wrap_ttl.is_some())
+    }
+
+    /// Whether requests carry a DPoP proof.
+    pub fn uses_dpop(&self) -> bool {
+        self.sender.is_some()
+    }
+
+    /// The address as a URL.
+    pub fn base(&self) -> &Url {
+        &self.base
+    }
+
+    /// `GET /v1/<path>`.
+    ///
+    /// # Errors
+    /// As [`Client::send`].
+    pub fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Option<Response>, Error> {
+        self.send(Method::Get, path, query, None)
+    }
+
+    /// `PUT /v1/<path>` with a JSON body.
+    ///
+    /// # Errors
+    /// As [`Client::send`], and [`Error::Refused`] for a 404.
+    pub fn put(&self, path: &str, body: &impl Serialize) -> Result<Response, Error> {
+        self.write(Method::Put, path, body)
+    }
+
+    /// `POST /v1/<path>` with a JSON body.
+    ///
+    /// # Errors
+    /// As [`Client::put`].
+    pub fn post(&self, path: &str, body: &impl Serialize) -> Result<Response, Error> {
+        self.write(Method::Post, path, body)
+    }
+
+    /// A request that changes something; a 404 is a refusal here.
+    ///
+    /// # Errors
+    /// As [`Client::send`], and [`Error::Refused`] for a 404.
+    pub fn write(&self, method: Method, path: &str, body: &impl Serialize) -> Result<Response, Error> {
+        let body = serde_json::to_value(body)
+            .map_err(|error| Error::Invalid(format!("cannot encode the request: {error}")))?;
+        self.send(method, path, &[], Some(&body))?
+            .ok_or_else(|| Error::Refused(self.refusal(404, method, path, Vec::new(), None)))
+    }
+
+    /// Sends a request. `None` means a 404 that says nothing; a 404 with data (a deleted version) is an [`Response`]. A write
+    /// goes with an id of its own, and again with the same one where the server does not know what became of it: a
+    /// server of ours does it once. Where it remembers too many to take another id, the write goes without.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] without an answer, [`Error::Refused`] for every other status from 300 up,
+    /// [`Error::Unexpected`] for a success that is not JSON, [`Error::Invalid`] for a path with `.` or `..` in it.
+    pub fn send(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Option<&Value>,
+    ) -> Result<Option<Response>, Error> {
+        if matches!(method, Method::Get | Method::List) {
+            return self.try_send(method, path, query, body, None);
+        }
+        retry::write(self.again_max, |id| self.try_send(method, path, query, body, id))
+    }
+
+    /// Sends a request once, or a second time if the server refuses it for want of a nonce, which it gives by that.
+    fn try_send(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Option<&Value>,
+        id: Option<&str>,
+    ) -> Result<Option<Response>, Error> {
+        match self.send_once(method, path, query, body, id) {
+            Err(Error::Refused(refusal))
+                if refusal.is("USE_DPOP_NONCE") && self.sender.as_ref().is_some_and(|sender| sender.has_nonce()) =>
+            {
+                self.send_once(method, path, query, body, id)
+            }
+            done => done,
+        }
+    }
+
+    fn send_once(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Option<&Value>,
+        id: Option<&str>,
+    ) -> Result<Option<Response>, Error> {
+        let id = id.map(|id| ("idempotency-key", id));
+        let response = self.exchange(method, path, query, body, id, None)?;
+        self.read(response, method, path)
+    }
+
+    /// `GET /v1/<path>` for an answer that comes in pieces, and may take as long as it likes. `field` is one more of the header.
+    ///
+    /// # Errors
+    /// As [`Client::put`].
+    pub fn open(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        field: Option<(&'static str, &str)>,
+    ) -> Result<HttpResponse, Error> {
+        let (method, mut again) = (Method::Get, self.sender.is_some());
+        loop {
+            let response = self.exchange(method, path, query, None, field, Some(STREAM_MAX))?;
+            if response.status().is_success() {
+                return Ok(response);
+            }
+            match self.read(response, method, path) {
+                Err(Error::Refused(refusal)) if again && refusal.is("USE_DPOP_NONCE") => again = false,
+                refused => {
+                    refused?;
+                    return Err(Error::Refused(self.refusal(404, method, path, Vec::new(), None)));
+                }
+            }
+        }
+    }
+
+    /// Sends a request, and gives the answer as it begins.
+    fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Option<&Value>,
+        field: Option<(&'static str, &str)>,
+        timeout: Option<Duration>,
+    ) -> Result<HttpResponse, Error> {
+        let url = self.url(method, path, query)?;
+        self.intercept(&Request { method, path, url: &url, body, is_upload: false })?;
+        let verb = match method {
+            Method::Get | Method::List => reqwest::Method::GET,
+            Method::Put => reqwest::Method::PUT,
+            Method::Post => reqwest::Method::POST,
+            Method::Patch => reqwest::Method::PATCH,
+            Method::Delete => reqwest::Method::DELETE,
+        };
+        let credentials = self.credentials(verb.as_str(), &url)?;
+        let mut request = self.http.request(verb, url).headers(self.extra.clone()).headers(credentials);
+        if let Some((name, value)) = field {
+            request = request.header(name, value);
+        }
+        if let Some(timeout) = timeout {
+            request = request.timeout(timeout);
+        }
+        if let Some(ttl) = &self.wrap_ttl {
+            request = request.header("x-vault-wrap-ttl", ttl);
+        }
+        if let Some(body) = body {
+            request = request.header("content-type", method.media()).body(body.to_string());
+        }
+        let response = request.send().map_err(|error| self.unreachable(&error))?;
+        let nonce = response.headers().get(dpop::NONCE).and_then(|text| text.to_str().ok());
+        if let (Some(sender), Some(nonce)) = (&self.sender, nonce) {
+            sender.learn(nonce.to_owned());
+        }
+        Ok(response)
+    }
+
+    fn intercept(&self, request: &Request<'_>) -> Result<(), Error> {
+        self.options.interceptor.as_ref().map_or(Ok(()), |interceptor| interceptor(self, request))
+    }
+
+    /// Reads an answer to its end.
+    fn read(&self, response: HttpResponse, method: Method, path: &str) -> Result<Option<Response>, Error> {
+        let status = response.status().as_u16();
+        let said = |name: &str| response.headers().get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
+        let location = said("location").map(String::into_boxed_str);
+        let details = ErrorDetails::of_headers(said);
+        let bytes = Secret::new(response.bytes().map_err(|error| self.unreachable(&error))?.to_vec());
+        let parsed: Option<Value> = serde_json::from_slice(bytes.expose()).ok();
+        match (status, parsed) {
+            (200..=299, Some(body)) => Ok(Some(Response { status, body })),
+            (200..=299, None) if bytes.expose().iter().all(u8::is_ascii_whitespace) => {
+                Ok(Some(Response { status, body: Value::Null }))
+            }
+            (200..=299, None) => Err(Error::Unexpected("the body is not JSON".into())),
+            (404, Some(body)) if carries_data(&body) => Ok(Some(Response { status, body })),
+            (404, body) if body.as_ref().map(messages).unwrap_or_default().is_empty() => Ok(None),
+            (_, body) => {
+                let errors = body.as_ref().map(messages).unwrap_or_default();
+                if errors.is_empty() && said_https(bytes.expose()) {
+                    return Err(self.unreachable_because(Fault::NotHttp));
+                }
+                let details = body.as_ref().and_then(ErrorDetails::of_problem).unwrap_or(details);
+                Err(Error::Refused(Refusal {
+                    details: Box::new(details),
+                    ..self.refusal(status, method, path, errors, location)
+                }))
+            }
+        }
+    }
+
+    /// The token in its field, or with a proof of the sender's key.
+    fn credentials(&self, method: &str, url: &Url) -> Result<HeaderMap, Error> {
+        match (&self.sender, &self.target.token) {
+            (Some(sender), Some(token)) => sender.prove(method, url.as_str(), token.expose()),
+            _ => Ok(self.token.iter().map(|token| (HeaderName::from_static("x-vault-token"), token.clone())).collect()),
+        }
+    }
+
+    /// The refusal of a path, as an error to hand on.
+    fn refusal(
+        &self,
+        status: u16,
+        method: Method,
+        path: &str,
+        errors: Vec<String>,
+        location: Option<Box<str>>,
+    ) -> Refusal {
+        let token = match &self.target.token {
+            Some(_) => TokenSent::Yes(self.options.token_origin.clone()),
+            None => TokenSent::No,
+        };
+        Refusal {
+            status,
+            method: method.name(),
+            path: path.to_owned(),
+            errors,
+            token,
+            location,
+            details: Box::default(),
+        }
+    }
+
+    fn url(&self, method: Method, path: &str, query: &[(&str, &str)]) -> Result<Url, Error> {
+        if path.split('/').any(|segment| segment == "." || segment == "..") {
+            return Err(Error::Invalid(format!("`{path}` has a `.` or `..` in it; name the path in full")));
+        }
+        let mut url = self.base.clone();
+        url.set_path(&format!("{}/v1/{}", self.base.path().trim_end_matches('/'), encode_path(path)));
+        if method == Method::List {
+            url.query_pairs_mut().append_pair("list", "true");
+        }
+        for (name, value) in query {
+            url.query_pairs_mut().append_pair(name, value);
+        }
+        Ok(url)
+    }
+
+    fn unreachable(&self, error: &reqwest::Error) -> Error {
+        self.unreachable_because(diagnose(error, self.base.scheme()))
+    }
+
+    fn unreachable_because(&self, fault: Fault) -> Error {
+        let Setting { value, origin } = self.target.address.clone();
+        unreachable_at(value, origin, fault, &self.options)
+    }
+}
+
+/// Percent-encodes a path, keeping its separators.
+pub fn encode_path(path: &str) -> String {
+    utf8_percent_encode(path, IN_PATH).to_string()
+}
+
+fn unreachable_at(address: String, origin: String, fault: Fault, options: &Options) -> Error {
+    let proxy = options.proxy.clone().map(|Setting { value, origin }| {
+        // A proxy's address may hold a password.
+        let host = value.parse().map(|url: Url| authority_of(&url)).unwrap_or_default();
+        Setting { value: host, origin }
+    });
+    let authority = options.authority.clone();
+    Error::Unreachable(Box::new(Unreachable { address, origin, fault, authority, proxy }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Trust;
+
+    fn found(value: &str) -> Setting {
+        Setting { value: value.into(), origin: "--address".into() }
+    }
+
+    fn client(address: &str) -> Client {
+        Client::new(Target {
+            address: found(address),
+            trust: Trust::Anyone,
+            identity: None,
+            token: Some(Secret::new("t".into())),
+            namespace: None,
+            wrap_ttl: None,
+            timeout: Duration::from_secs(1),
+        })
+        .unwrap()
+    }
+
+    #[test]
+    fn paths_are_encoded_once_and_never_climb() {
+        let client = client("http://127.0.0.1:1/base/");
+        for (path, query, url) in [
+            ("secret/data/a b", &[][..], "http://127.0.0.1:1/base/v1/secret/data/a%20b"),
+            ("secret/data/50%", &[("version", "2")][..], "http://127.0.0.1:1/base/v1/secret/data/50%25?version=2"),
+            ("secret/data/ü?#", &[][..], "http://127.0.0.1:1/base/v1/secret/data/%C3%BC%3F%23"),
+        ] {
+            assert_eq!(client.url(Method::Get, path, query).unwrap().as_str(), url);
+        }
+        assert!(client.url(Method::Get, "secret/data/../x", &[]).is_err());
+        assert!(client.url(Method::List, "a", &[]).unwrap().as_str().ends_with("/v1/a?list=true"));
+    }
+}

@@ -1,0 +1,79 @@
+//! Addresses: of the server, of a proxy, and the name that a server has in its certificate.
+
+use std::net::{SocketAddr, ToSocketAddrs as _};
+
+use reqwest::Url;
+
+use crate::Setting;
+use crate::error::Error;
+
+/// The address as a URL.
+///
+/// # Errors
+/// No URL, or not `http` or `https`.
+pub fn parse_address(address: &Setting) -> Result<Url, Error> {
+    let bad = || {
+        Error::Invalid(format!(
+            "`{}` (from {}) is not an address like https://host:8200",
+            address.value, address.origin
+        ))
+    };
+    let url: Url = address.value.parse().map_err(|_| bad())?;
+    if url.host_str().is_none() || !matches!(url.scheme(), "http" | "https") {
+        return Err(bad());
+    }
+    Ok(url)
+}
+
+/// Whether an address is one of this machine's own.
+pub fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+/// The address of a proxy.
+pub(super) fn parse_proxy(proxy: &Setting) -> Result<reqwest::Proxy, Error> {
+    let url: Option<Url> = proxy.value.parse().ok().filter(|url: &Url| matches!(url.scheme(), "http" | "https"));
+    url.and_then(|url| reqwest::Proxy::all(url).ok()).ok_or_else(|| {
+        Error::Invalid(format!("`{}` must be the address of an HTTP proxy, like http://host:3128", proxy.origin))
+    })
+}
+
+/// Host and port as the address has them.
+pub(super) fn authority_of(base: &Url) -> String {
+    let port = base.port().map(|port| format!(":{port}")).unwrap_or_default();
+    format!("{}{port}", base.host_str().unwrap_or_default())
+}
+
+pub(super) fn resolve(base: &Url) -> Option<Vec<SocketAddr>> {
+    let host = base.host_str()?.trim_matches(['[', ']']);
+    Some((host, base.port_or_known_default()?).to_socket_addrs().ok()?.collect())
+}
+
+/// Puts the name that the certificate must have in the place of the host.
+pub(super) fn set_name(base: &mut Url, name: &Setting) -> Result<(), Error> {
+    let bad = || Error::Invalid(format!("`{}` must be a host's name, not `{}`", name.origin, name.value));
+    if name.value.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok() {
+        return Err(bad());
+    }
+    base.set_host(Some(&name.value)).map_err(|_| bad())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(value: &str) -> Setting {
+        Setting { value: value.into(), origin: "--address".into() }
+    }
+
+    #[test]
+    fn a_bad_address_is_told_apart() {
+        for bad in ["", "host:8200", "ftp://host", "127.0.0.1:8200"] {
+            assert!(matches!(parse_address(&found(bad)), Err(Error::Invalid(_))), "{bad}");
+        }
+        assert!(parse_address(&found("https://[::1]:8200")).is_ok());
+        assert!(is_loopback(&parse_address(&found("https://[::1]:8200")).unwrap()));
+        assert!(!is_loopback(&parse_address(&found("https://10.0.0.1")).unwrap()));
+    }
+}

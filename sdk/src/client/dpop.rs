@@ -1,0 +1,77 @@
+//! A key that the sender of requests proves to have (DPoP, RFC 9449): each request goes with a proof of its own.
+
+use std::sync::{Mutex, PoisonError};
+
+use keyward_dpop::{Key, KeyError};
+use keyward_model::Clock as _;
+use keyward_model::{OsEntropy, SystemClock};
+use reqwest::header::{HeaderMap, HeaderValue};
+
+use super::header::header_value;
+use crate::error::Error;
+
+/// The answer's field with what the next proof must repeat.
+pub(super) const NONCE: &str = "dpop-nonce";
+
+/// A key, and the newest nonce that the server gave.
+pub struct DpopSigner {
+    key: Key,
+    nonce: Mutex<Option<String>>,
+}
+
+impl DpopSigner {
+    /// A fresh key.
+    ///
+    /// # Errors
+    /// The system gives no randomness that could be one.
+    pub fn fresh() -> Result<Self, Error> {
+        Key::generate(&OsEntropy).map(Self::with).map_err(|error| unusable(&error))
+    }
+
+    /// The key that was kept as these bytes.
+    ///
+    /// # Errors
+    /// They are none.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
+        Key::from_bytes(bytes).map(Self::with).map_err(|error| unusable(&error))
+    }
+
+    fn with(key: Key) -> Self {
+        Self { key, nonce: Mutex::new(None) }
+    }
+
+    /// The key itself.
+    pub fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// Takes note of a nonce.
+    pub(super) fn learn(&self, nonce: String) {
+        *self.nonce.lock().unwrap_or_else(PoisonError::into_inner) = Some(nonce);
+    }
+
+    /// Whether the server gave a nonce.
+    pub(super) fn has_nonce(&self) -> bool {
+        self.nonce.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// The fields of one request: the token, and the proof that goes with it.
+    pub(super) fn prove(&self, method: &str, url: &str, token: &str) -> Result<HeaderMap, Error> {
+        let nonce = self.nonce.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let proof = self.key.prove(method, url, token, nonce.as_deref(), SystemClock.now(), &OsEntropy);
+        let mut headers = HeaderMap::new();
+        let mut carry = |name, value: &str, what| -> Result<(), Error> {
+            let mut value: HeaderValue = header_value(value, what)?;
+            value.set_sensitive(true);
+            headers.insert(name, value);
+            Ok(())
+        };
+        carry("authorization", &format!("DPoP {token}"), "the token")?;
+        carry("dpop", &proof.map_err(|error| unusable(&error))?, "the proof of our key")?;
+        Ok(headers)
+    }
+}
+
+fn unusable(error: &KeyError) -> Error {
+    Error::Local(format!("cannot prove the sender's key: {error}"))
+}

@@ -1,0 +1,57 @@
+//! Requests for others: with another token over the same connections, or passed on as they came.
+
+use std::time::Duration;
+
+use keyward_model::Secret;
+use reqwest::blocking::Response;
+use reqwest::header::HeaderMap;
+
+use super::header::header_value;
+use crate::{Client, Error, Options, Target};
+
+impl Client {
+    /// The same client and connections with this token.
+    ///
+    /// # Errors
+    /// No header can carry the token.
+    pub fn with_token(&self, token: &Secret<String>) -> Result<Self, Error> {
+        let mut value = header_value(token.expose(), "the token")?;
+        value.set_sensitive(true);
+        Ok(Self { token: Some(value), ..self.plain() })
+    }
+
+    /// A client for the same server that presents no token and no certificate.
+    ///
+    /// # Errors
+    /// As [`Client::with`].
+    pub fn anonymous(&self) -> Result<Self, Error> {
+        let Target { address, trust, namespace, timeout, .. } = &*self.target;
+        let (address, trust, namespace) = (address.clone(), trust.clone(), namespace.clone());
+        let target =
+            Target { address, trust, identity: None, token: None, namespace, wrap_ttl: None, timeout: *timeout };
+        Self::with(target, Options::clone(&self.options))
+    }
+
+    /// Sends somebody else's request once, without our token, and gives the answer as it begins, whatever its status.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] without an answer.
+    pub fn forward(
+        &self,
+        head: &http::request::Parts,
+        headers: HeaderMap,
+        body: Vec<u8>,
+        timeout: Option<Duration>,
+    ) -> Result<Response, Error> {
+        let mut url = self.base.clone();
+        // `set_path` turns a backslash into a slash, and the server would get another path than the one that was checked.
+        let path = head.uri.path().replace('\\', "%5C");
+        url.set_path(&format!("{}{path}", self.base.path().trim_end_matches('/')));
+        url.set_query(head.uri.query());
+        let mut request = self.http.request(head.method.clone(), url).headers(headers).body(body);
+        if let Some(timeout) = timeout {
+            request = request.timeout(timeout);
+        }
+        request.send().map_err(|error| self.unreachable(&error))
+    }
+}

@@ -1,0 +1,36 @@
+//! Values that go into the header of a request.
+
+use reqwest::header::HeaderValue;
+
+use crate::error::Error;
+
+/// `value` for a header. The error says where it is wrong and never what it is.
+///
+/// # Errors
+/// The value has a character that no header can carry.
+pub fn header_value(value: &str, name: &str) -> Result<HeaderValue, Error> {
+    let carried = |c: char| c == '\t' || c == ' ' || c.is_ascii_graphic();
+    let place = value.chars().position(|c| !carried(c));
+    HeaderValue::from_str(value).ok().filter(|_| place.is_none()).ok_or_else(|| {
+        let place = place.map_or(0, |place| place + 1);
+        let length = value.chars().count();
+        Error::Invalid(format!(
+            "{name} cannot be sent: its character {place} of {length} is a line end, a control character or no ASCII; \
+             copy it again"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_that_no_header_can_carry_is_not_shown() {
+        for (bad, place) in [("s.hunter\n2", "9 of 10"), ("s.hünter2", "4 of 9"), ("s.\u{1b}hunter2", "3 of 10")] {
+            let error = header_value(bad, "the token from VAULT_TOKEN").unwrap_err().to_string();
+            assert!(error.contains("the token from VAULT_TOKEN") && error.contains(place), "{error}");
+            assert!(!error.contains("nter"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Sends a backup as the body of a request.
+
+use std::fs::File;
+use std::path::Path;
+
+use keyward_api::backup::{KEY_HEADER, MEDIA_TYPE};
+use keyward_model::SecretBytes;
+use zeroize::Zeroizing;
+
+use super::STREAM_MAX;
+use super::header::header_value;
+use crate::{Client, Error, Method, Request, Response};
+
+impl Client {
+    /// `POST /v1/<path>` with the backup in `file` and the `keys` that open it. It is sent once.
+    ///
+    /// # Errors
+    /// As [`Client::put`]; the file cannot be read.
+    pub fn upload(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        file: &Path,
+        keys: &[SecretBytes],
+    ) -> Result<Response, Error> {
+        let url = self.url(Method::Post, path, query)?;
+        self.intercept(&Request { method: Method::Post, path, url: &url, body: None, is_upload: true })?;
+        let mut headers = self.credentials("POST", &url)?;
+        if !keys.is_empty() {
+            let keys = Zeroizing::new(keys.iter().map(|key| hex::encode(key.expose())).collect::<Vec<_>>());
+            let mut value = header_value(&Zeroizing::new(keys.join(",")), "the key")?;
+            value.set_sensitive(true);
+            headers.insert(KEY_HEADER, value);
+        }
+        let body = File::open(file).map_err(|error| Error::file(file, "cannot read", &error))?;
+        let request = self.http.post(url).headers(headers).header("content-type", MEDIA_TYPE).timeout(STREAM_MAX);
+        let response = request.body(body).send().map_err(|error| self.unreachable(&error))?;
+        self.read(response, Method::Post, path)?
+            .ok_or_else(|| Error::Refused(self.refusal(404, Method::Post, path, Vec::new(), None)))
+    }
+}

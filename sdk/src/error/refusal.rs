@@ -1,0 +1,85 @@
+//! Error responses of the server.
+
+use std::fmt;
+
+use keyward_api::error::Problem;
+use serde_json::Value;
+
+/// An HTTP answer that is a refusal.
+#[derive(Clone, Debug)]
+pub struct Refusal {
+    /// The HTTP status.
+    pub status: u16,
+    /// The method we used.
+    pub method: &'static str,
+    /// The path below `/v1/`, as policies write it.
+    pub path: String,
+    /// The server's own words.
+    pub errors: Vec<String>,
+    /// Whether we sent a token.
+    pub token: TokenSent,
+    /// `Location`, when the server points elsewhere.
+    pub location: Option<Box<str>>,
+    /// What a server of ours says beside its words.
+    pub details: Box<ErrorDetails>,
+}
+
+/// Whether a request carried a token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TokenSent {
+    /// It did: one that was given with the command, or the one from this variable or file.
+    Yes(Option<String>),
+    /// It did not.
+    No,
+}
+
+/// What is known of a refusal. All of it may be missing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ErrorDetails {
+    /// Its stable code, such as `GRANT_EXHAUSTED`.
+    pub code: Option<String>,
+    /// What would help, such as `needs the purpose charge`.
+    pub hint: Option<String>,
+    /// The id of the decision, which `keyward authz explain` takes.
+    pub decision: Option<String>,
+    /// Of a request about several things: the place and the code of each that was refused.
+    pub items: Vec<(usize, String)>,
+    /// Whether it came as a problem document.
+    pub is_problem: bool,
+}
+
+impl Refusal {
+    /// Whether the error has this stable code.
+    pub fn is(&self, code: &str) -> bool {
+        self.details.code.as_deref() == Some(code)
+    }
+
+    /// Whether the server does not know the token, whatever a policy says. What a policy denies, and only that, it wraps
+    /// into a list of one.
+    pub fn is_about_token(&self) -> bool {
+        let says = |text: &str| self.errors.iter().any(|error| error.contains(text));
+        let bare = says("permission denied") && !says("error occurred");
+        self.status == 403 && (bare || says("bad token") || says("invalid token"))
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the server answers {} to `{}`: {}", self.status, self.path, self.errors.join("; "))
+    }
+}
+
+impl ErrorDetails {
+    /// Reads the headers that Keyward adds to errors on Vault's paths.
+    pub(crate) fn of_headers(field: impl Fn(&str) -> Option<String>) -> Self {
+        let (code, hint, decision) = (field("keyward-code"), field("keyward-hint"), field("keyward-decision"));
+        Self { code, hint, decision, ..Self::default() }
+    }
+
+    /// Reads a problem document; `None` if the body is not one of Keyward's.
+    pub fn of_problem(body: &Value) -> Option<Self> {
+        let Problem { code, hint, decision_id, errors, .. } = Problem::from_body(body)?;
+        let items = errors.into_iter().filter_map(|item| item.index.zip(item.code)).collect();
+        Some(Self { code, hint, decision: decision_id, items, is_problem: true })
+    }
+}

@@ -1,0 +1,181 @@
+//! The KV secrets engine: mount detection, reads and writes.
+
+use keyward_api::SecretData;
+use keyward_api::kv::{SecretVersion, WriteOptions, WriteRequest};
+use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
+
+use crate::{Client, Error, Response};
+
+/// The two KV engines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Engine {
+    /// One value for each path.
+    V1,
+    /// Numbered versions.
+    V2,
+}
+
+/// A secret's place.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SecretPath {
+    /// The engine at the mount.
+    pub engine: Engine,
+    mount: String,
+    path: String,
+}
+
+impl SecretPath {
+    /// Whether this is the mount itself and no secret.
+    pub fn is_mount(&self) -> bool {
+        self.path.is_empty()
+    }
+
+    /// The path of a version 1 secret.
+    pub fn plain(&self) -> String {
+        join(&[&self.mount, &self.path])
+    }
+
+    /// The path below one of version 2's prefixes: `data`, `metadata`, `delete`, …
+    pub fn below(&self, prefix: &str) -> String {
+        join(&[&self.mount, prefix, &self.path])
+    }
+
+    /// The path where the value is read and written.
+    pub fn value(&self) -> String {
+        match self.engine {
+            Engine::V1 => self.plain(),
+            Engine::V2 => self.below("data"),
+        }
+    }
+
+    /// The path for somebody who may have written one of version 2's prefixes already; if not, it is below `prefix`.
+    pub fn as_written_or_below(&self, prefix: &str) -> String {
+        let first = self.path.split('/').next().unwrap_or_default();
+        let is_written = [prefix, "metadata", "subkeys"].contains(&first);
+        if self.engine == Engine::V1 || is_written { self.plain() } else { self.below(prefix) }
+    }
+
+    /// As people name it.
+    pub fn name(&self) -> String {
+        join(&[&self.mount, &self.path])
+    }
+
+    /// What to say when there is nothing here, or not `which`: a version that was named. A `data/` typed by habit is the
+    /// usual cause.
+    pub fn absent(&self, which: Option<&str>) -> Error {
+        let rest = self.path.strip_prefix("data/").or_else(|| self.path.strip_prefix("metadata/"));
+        let hint = rest.filter(|_| self.engine == Engine::V2).map(|rest| {
+            format!("it was read as `{}`; the name is without `data/`: `{}/{rest}`", self.value(), self.mount)
+        });
+        let which = which.map(|which| format!(" for {which}")).unwrap_or_default();
+        Error::NotFound(format!("no value found at `{}`{which}", self.value()), hint)
+    }
+
+    /// Refuses a mount without versions.
+    ///
+    /// # Errors
+    /// The engine is version 1.
+    pub fn versioned(self) -> Result<Self, Error> {
+        match self.engine {
+            Engine::V2 => Ok(self),
+            Engine::V1 => Err(Error::Invalid(format!(
+                "the mount `{}/` keeps no versions; `keyward kv enable-versioning {}` gives it them",
+                self.mount, self.mount
+            ))),
+        }
+    }
+}
+
+/// Asks the server which mount `path` (or `mount`) is on. Needs no capability beyond some right to anything there.
+///
+/// # Errors
+/// Refused, or an answer that names no mount.
+pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<SecretPath, Error> {
+    let path = trim(path);
+    let asked = mount.map_or(path, trim);
+    if asked.is_empty() {
+        return Err(Error::Invalid("name the secret as `mount/path`".into()));
+    }
+    let Some(answer) = client.plain().get(&format!("{MOUNT_LOOKUP}{asked}"), &[])? else {
+        // A server older than this question has version 1 everywhere.
+        let (mount, rest) = asked.split_once('/').unwrap_or((asked, ""));
+        return Ok(place(Engine::V1, mount, if asked == path { rest } else { path }));
+    };
+    let info: MountInfo = answer.data().unwrap_or_default();
+    let found = trim(&info.path);
+    if found.is_empty() {
+        return Err(Error::Unexpected(format!("the server names no mount for `{asked}`")));
+    }
+    let engine = if info.options.is_kv2() { Engine::V2 } else { Engine::V1 };
+    if mount.is_some() {
+        return Ok(place(engine, found, path));
+    }
+    let rest = path.strip_prefix(found).filter(|rest| rest.is_empty() || rest.starts_with('/'));
+    rest.map(|rest| place(engine, found, trim(rest)))
+        .ok_or_else(|| Error::Unexpected(format!("the server says `{asked}` is on `{found}`")))
+}
+
+/// Reads a secret; `None` if it or the selected version does not exist or is deleted. `query` may have `version` or `alias`.
+///
+/// # Errors
+/// As [`Client::get`].
+pub fn read(client: &Client, path: &SecretPath, query: &[(&str, &str)]) -> Result<Option<SecretData>, Error> {
+    Ok(client.get(&path.value(), query)?.and_then(|response| match path.engine {
+        Engine::V1 => response.data(),
+        Engine::V2 => response.data::<SecretVersion>()?.data,
+    }))
+}
+
+/// Writes a secret at an API path, such as [`SecretPath::value`].
+///
+/// # Errors
+/// As [`Client::put`]; check-and-set on version 1, which would write unconditionally.
+pub fn write(
+    client: &Client,
+    engine: Engine,
+    path: &str,
+    data: &SecretData,
+    options: Option<WriteOptions>,
+) -> Result<Response, Error> {
+    match engine {
+        Engine::V1 if options.is_some_and(|options| options.cas.is_some()) => {
+            Err(Error::Invalid("check-and-set needs version 2 of the KV engine".into()))
+        }
+        Engine::V1 => client.put(path, data),
+        Engine::V2 => client.put(path, &WriteRequest { data, options }),
+    }
+}
+
+fn trim(path: &str) -> &str {
+    path.trim_matches('/')
+}
+
+fn place(engine: Engine, mount: &str, path: &str) -> SecretPath {
+    SecretPath { engine, mount: mount.to_owned(), path: path.to_owned() }
+}
+
+fn join(parts: &[&str]) -> String {
+    parts.iter().filter(|part| !part.is_empty()).copied().collect::<Vec<_>>().join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_of_both_engines() {
+        let v2 = place(Engine::V2, "a/b", "c/d");
+        assert_eq!((v2.value(), v2.below("metadata")), ("a/b/data/c/d".into(), "a/b/metadata/c/d".into()));
+        assert_eq!(place(Engine::V1, "a", "c").value(), "a/c");
+        assert_eq!(place(Engine::V2, "a", "").below("metadata"), "a/metadata");
+        assert!(place(Engine::V1, "a", "c").versioned().is_err());
+    }
+
+    #[test]
+    fn the_habit_of_data_is_named() {
+        let Error::NotFound(message, Some(hint)) = place(Engine::V2, "secret", "data/app").absent(None) else {
+            panic!()
+        };
+        assert!(message.contains("secret/data/data/app") && hint.contains("`secret/app`"), "{message}: {hint}");
+    }
+}

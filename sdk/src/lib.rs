@@ -1,0 +1,40 @@
+//! A blocking client for Keyward, OpenBao and Vault.
+//!
+//! [`Client`] sends requests. A [`Response`] keeps the JSON body as the server sent it, and decodes it into the messages of
+//! [`keyward_api`]. The crate neither prints nor logs.
+//!
+//! ```no_run
+//! use keyward_api::token::TokenInfo;
+//! use keyward_sdk::{Client, Error, kv};
+//!
+//! fn example(client: &Client) -> Result<(), Error> {
+//!     let path = kv::locate(client, None, "secret/app/db")?;
+//!     let secret = kv::read(client, &path, &[])?.ok_or_else(|| path.absent(None))?;
+//!
+//!     // Any other endpoint:
+//!     let token: Option<TokenInfo> = client.get("auth/token/lookup-self", &[])?.and_then(|response| response.data());
+//!     Ok(())
+//! }
+//! ```
+
+pub mod files;
+pub mod kv;
+pub mod renewal;
+pub mod time;
+pub mod tls;
+
+mod auth;
+mod client;
+mod config;
+mod error;
+mod events;
+mod request;
+mod response;
+
+pub use self::client::{Client, DpopSigner, GRANT_HEADER, encode_path, header_value, is_loopback, parse_address};
+pub use self::config::{Interceptor, Options, Setting, Target};
+pub use self::error::{Authority, Error, ErrorDetails, Fault, Refusal, TokenSent, Unreachable, describe_io};
+pub use self::events::Event;
+pub use self::request::{Method, Request};
+pub use self::response::Response;
+pub use self::tls::{Identity, Trust};

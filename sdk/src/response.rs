@@ -1,0 +1,34 @@
+//! Successful responses.
+
+use std::fmt;
+
+use keyward_api::Envelope;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// An answer below 300, or one of the 404s that carry data.
+pub struct Response {
+    /// The HTTP status.
+    pub status: u16,
+    /// The JSON body as the server sent it; null if there was none.
+    pub body: Value,
+}
+
+impl Response {
+    /// The whole body as a message of [`keyward_api`].
+    pub fn decode<T: DeserializeOwned + Default>(&self) -> T {
+        keyward_api::decode(&self.body)
+    }
+
+    /// The `data` of the envelope; `None` if it is missing or not a `T`.
+    pub fn data<T: DeserializeOwned>(&self) -> Option<T> {
+        self.decode::<Envelope<T>>().data
+    }
+}
+
+/// Omits the body, which may hold secrets.
+impl fmt::Debug for Response {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Response").field("status", &self.status).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,78 @@
+//! A monotonic clock, and delays with jitter.
+
+use std::time::Duration;
+
+use backon::{BackoffBuilder as _, ExponentialBuilder};
+use keyward_model::Entropy;
+use rustix::time::{ClockId, clock_gettime};
+
+/// Any delay has reached its maximum after this many failures.
+const DOUBLINGS_MAX: u32 = 64;
+
+/// The time since the machine started. Unlike `Instant`, it goes on while the machine is suspended, as tokens do.
+pub fn now() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+/// Blocks the thread between two attempts.
+#[expect(clippy::disallowed_methods, reason = "a server does not say when it is done")]
+pub fn pause(time: Duration) {
+    std::thread::sleep(time);
+}
+
+/// Between three quarters of `time` and all of it, so that clients which started together do not ask together.
+pub fn jitter(time: Duration, entropy: &dyn Entropy) -> Duration {
+    let mut byte = [0];
+    entropy.fill(&mut byte);
+    time - time / 1024 * u32::from(byte[0])
+}
+
+/// Pauses that double.
+#[derive(Clone)]
+pub struct Backoff {
+    delays: ExponentialBuilder,
+    /// Failures since the last success.
+    pub failures: u32,
+}
+
+impl Backoff {
+    /// Delays that start at `min` and stop growing at `max`.
+    pub const fn new(min: Duration, max: Duration) -> Self {
+        Self {
+            delays: ExponentialBuilder::new().with_min_delay(min).with_max_delay(max).without_max_times(),
+            failures: 0,
+        }
+    }
+
+    /// Counts a failure, and gives the pause after it.
+    pub fn fail(&mut self, entropy: &dyn Entropy) -> Duration {
+        let pause = self.delays.build().nth(self.failures.min(DOUBLINGS_MAX) as usize).unwrap_or_default();
+        self.failures = self.failures.saturating_add(1);
+        jitter(pause, entropy)
+    }
+
+    /// Starts again at the shortest delay.
+    pub const fn reset(&mut self) {
+        self.failures = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyward_model::SeededEntropy;
+
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_the_limit_and_differ() {
+        let (entropy, second) = (SeededEntropy::new(1), Duration::from_secs(1));
+        let mut backoff = Backoff::new(second, second * 8);
+        let pauses: Vec<_> = (0..100).map(|_| backoff.fail(&entropy)).collect();
+        for (pause, full) in pauses.iter().zip([1, 2, 4].into_iter().chain(std::iter::repeat(8))) {
+            assert!((second * full * 3 / 4..=second * full).contains(pause), "{pause:?} of {full}");
+        }
+        assert_ne!(pauses[98], pauses[99]);
+        backoff.reset();
+        assert!(backoff.fail(&entropy) <= second);
+    }
+}

@@ -1,0 +1,156 @@
+//! Whom to believe: the client's TLS configuration, one for the commands and for the load generator.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use keyward_model::Secret;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls_platform_verifier::{BuilderVerifierExt as _, Verifier};
+
+use crate::error::Error;
+use crate::files::read_text;
+
+/// Which certificates to accept.
+#[derive(Clone, Debug)]
+pub enum Trust {
+    /// Those of the operating system.
+    System,
+    /// Those signed by an authority in this PEM file, and no others.
+    File(String),
+    /// Those signed by an authority in this PEM file, or by one that this machine trusts.
+    FileOrSystem(String),
+    /// Those signed by an authority in the PEM files of this folder, and no others.
+    Folder(String),
+    /// These authorities, as PEM text.
+    Text(String),
+    /// Any: the connection is private from those who only listen, and open to whoever can answer in the server's place.
+    Anyone,
+}
+
+/// A client certificate and its key, as PEM files.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The certificate, followed by its chain.
+    pub certificate: String,
+    /// Its private key.
+    pub key: String,
+}
+
+/// Makes the configuration.
+///
+/// # Errors
+/// A file that cannot be read or holds no PEM of its kind.
+pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Error::Local(format!("cannot set up TLS: {error}")))?;
+    let system =
+        |error: &rustls::Error| Error::Local(format!("cannot read this machine's certificate authorities: {error}"));
+    let builder = match trust {
+        Trust::System => builder.with_platform_verifier().map_err(|error| system(&error))?,
+        Trust::File(path) => builder.with_root_certificates(roots(&read(Path::new(path))?, path)?),
+        Trust::FileOrSystem(path) => {
+            let pem = read(Path::new(path))?;
+            roots(&pem, path)?;
+            let own = CertificateDer::pem_slice_iter(&pem).flatten();
+            let verifier = Verifier::new_with_extra_roots(own, provider);
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier.map_err(|error| system(&error))?))
+        }
+        Trust::Folder(path) => builder.with_root_certificates(roots(&read_all(Path::new(path))?, path)?),
+        Trust::Text(pem) => builder.with_root_certificates(roots(pem.as_bytes(), "the given authority")?),
+        Trust::Anyone => builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyone(provider))),
+    };
+    let Some(identity) = identity else { return Ok(builder.with_no_client_auth()) };
+    let unreadable = |path: &str, error: &dyn std::fmt::Display| {
+        Error::Local(format!("cannot use the client certificate in `{path}`: {error}"))
+    };
+    let text = |path: &str| read_text(Path::new(path)).map(Secret::new).map_err(|error| unreadable(path, &error));
+    let chain = CertificateDer::pem_slice_iter(text(&identity.certificate)?.expose().as_bytes())
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| unreadable(&identity.certificate, &error))?;
+    let key = PrivateKeyDer::from_pem_slice(text(&identity.key)?.expose().as_bytes())
+        .map_err(|error| unreadable(&identity.key, &error))?;
+    builder.with_client_auth_cert(chain, key).map_err(|error| unreadable(&identity.certificate, &error))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    // A folder of authorities may have files that are no text.
+    let read = read_text(path).map(String::into_bytes).or_else(|_| fs::read(path));
+    read.map_err(|error| Error::file(path, "cannot read the authority", &error))
+}
+
+/// All files of a folder, one after the other: what is no PEM is passed over when they are read.
+fn read_all(folder: &Path) -> Result<Vec<u8>, Error> {
+    let unreadable = |error: io::Error| Error::file(folder, "cannot read the authorities in", &error);
+    let mut paths = fs::read_dir(folder)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>())
+        .map_err(unreadable)?;
+    paths.retain(|path| path.is_file());
+    paths.sort();
+    let mut pem = Vec::new();
+    for path in paths {
+        pem.extend(read(&path)?);
+        pem.push(b'\n');
+    }
+    Ok(pem)
+}
+
+fn roots(pem: &[u8], name: &str) -> Result<RootCertStore, Error> {
+    let mut store = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(pem) {
+        certificate
+            .map_err(|error| error.to_string())
+            .and_then(|certificate| store.add(certificate).map_err(|error| error.to_string()))
+            .map_err(|error| Error::Local(format!("`{name}` holds a certificate that cannot be read: {error}")))?;
+    }
+    if store.is_empty() {
+        return Err(Error::Local(format!("`{name}` holds no certificate in PEM form")));
+    }
+    Ok(store)
+}
+
+/// `--tls-skip-verify`: the signature of the handshake is still checked, the certificate is not.
+#[derive(Debug)]
+struct AcceptAnyone(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for AcceptAnyone {
+    fn verify_server_cert(
+        &self,
+        _end_entity: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
