@@ -6,11 +6,10 @@
 pub mod content;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
-use keyward_model::Secret;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use subtle::ConstantTimeEq as _;
+use serde::{Deserialize, Serialize};
+
+pub use crate::Hidden;
 
 /// Most items of one request.
 pub const ITEMS_MAX: usize = 256;
@@ -144,49 +143,9 @@ pub struct Names {
     pub next: Option<String>,
 }
 
-/// A secret text in a message or a row: wiped, never printed, compared in constant time.
-pub struct Hidden(pub Secret<String>);
-
-impl Hidden {
-    /// Takes a text into custody.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(Secret::new(text.into()))
-    }
-
-    /// The text.
-    pub fn expose(&self) -> &str {
-        self.0.expose()
-    }
-}
-
-impl Clone for Hidden {
-    fn clone(&self) -> Self {
-        Self::new(self.expose())
-    }
-}
-
-impl PartialEq for Hidden {
-    fn eq(&self, other: &Self) -> bool {
-        self.expose().as_bytes().ct_eq(other.expose().as_bytes()).into()
-    }
-}
-
-impl Eq for Hidden {}
-
-impl fmt::Debug for Hidden {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl Serialize for Hidden {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.expose())
-    }
-}
-
-impl<'de> Deserialize<'de> for Hidden {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer).map(Self::new)
-    }
+/// The `data` of the response to a [`Batch`].
+#[derive(Debug, Deserialize)]
+pub struct BatchResult {
+    /// One result per item, in the order of the request.
+    pub items: Vec<Done>,
 }

@@ -20,11 +20,11 @@
 
 use std::collections::BTreeMap;
 
-pub use keyward_kv::KvConfig;
 use keyward_model::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Hidden;
+pub use crate::kv::KvConfig;
 
 /// The parameter of an AppRole role that has the key of its secret ids.
 pub const ROLE_KEY: &str = "hmac_key";

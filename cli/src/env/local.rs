@@ -9,9 +9,10 @@ use std::path::{self, Path, PathBuf};
 use keyward_node::config::Config;
 use keyward_node::config::Tls;
 use keyward_node::files;
+use keyward_sdk::is_loopback;
 use reqwest::Url;
 
-use super::{Environment, is_loopback};
+use super::Environment;
 
 const LOCAL_SERVER_FILE: &str = ".keyward-server";
 /// The configuration of the system's service.

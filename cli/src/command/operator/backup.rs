@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use keyward_backup::format;
 use keyward_backup::format::BackupError;
 use keyward_backup::format::Summary;
 use keyward_backup::format::Totals;
+use keyward_backup::format;
+use keyward_model::text::printable;
+use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use super::destination::Settings;
-use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::printable;
 
 /// The route of backups.
 pub(super) const SNAPSHOT: &str = "sys/storage/raft/snapshot";

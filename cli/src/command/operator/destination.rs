@@ -6,18 +6,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use keyward_api::status::SealStatus;
 use keyward_model::SystemClock;
 use keyward_model::{Id, Timestamp};
-use keyward_backup::format::Summary;
-use keyward_node::config::Config;
 use keyward_backup::destination::Destination;
 use keyward_backup::destination::EXTENSION;
-use keyward_node::config::Location;
 use keyward_backup::destination::Name;
+use keyward_backup::format::Summary;
+use keyward_node::config::Config;
+use keyward_node::config::Location;
+use keyward_sdk::Client;
 use tempfile::TempDir;
 
 use super::backup;
-use crate::client::Client;
 use crate::command::server::read_config;
 use crate::error::CliError;
 
@@ -106,7 +107,7 @@ impl Settings {
 
 /// The cluster of the server, if it answers and is unsealed.
 pub(super) fn cluster_of(client: &Client) -> Option<Id> {
-    Id::from_uuid(client.get("sys/seal-status", &[]).ok()??.body["cluster_id"].as_str()?)
+    Id::from_uuid(&client.get("sys/seal-status", &[]).ok()??.decode::<SealStatus>().cluster_id?)
 }
 
 /// A private temporary folder with room for `bytes`. `/var/tmp` is preferred to `/tmp`, which is often in memory.

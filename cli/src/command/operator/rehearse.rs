@@ -8,22 +8,23 @@ use std::time::Instant;
 
 use clap::Args;
 use keyward_model::Id;
+use keyward_backup::destination::Name;
+use keyward_backup::endpoints::status::TEXT_CHARS_MAX;
 use keyward_backup::format as format;
 use keyward_backup::format::BackupError;
 use keyward_backup::format::Manifest;
 use keyward_backup::format::Summary;
+use keyward_model::text::printable;
 use keyward_node::config::Config;
 use keyward_node::config::SealKind;
-use keyward_backup::destination::Name;
-use keyward_backup::endpoints::status::TEXT_CHARS_MAX;
+use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use super::backup::{self, keys};
 use super::destination::{self, Settings};
-use crate::client::Client;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::{Format, printable};
+use crate::output::Format;
 
 /// What to rehearse, and with which key.
 #[derive(Args, Debug)]
@@ -122,7 +123,8 @@ fn report(client: &Client, cluster: Option<Id>, result: &Value) -> Result<(), St
         own if own != cluster => Err(format!("this is no backup of the cluster at {}", client.base())),
         _ => {
             let sent = client.post("sys/backups/rehearsal", result);
-            sent.map(drop).map_err(|error| error.explain().trim_start_matches("error: ").trim_end().to_owned())
+            sent.map(drop)
+                .map_err(|error| CliError::from(error).explain().trim_start_matches("error: ").trim_end().to_owned())
         }
     }
 }

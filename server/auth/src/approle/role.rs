@@ -1,5 +1,6 @@
 //! AppRole roles: login constraints and token settings. Data and validation only, no storage.
 
+use keyward_api::import::Hidden;
 use keyward_model::Id;
 use keyward_wire::cidr::Cidr;
 use keyward_wire::fields::{Field, Input, Params};
@@ -7,10 +8,10 @@ use keyward_wire::json::Kind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use keyward_api::import::Hidden;
+use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::Settings;
 use keyward_core::pipeline::login::settings;
-use keyward_core::error::Refusal;
-use keyward_api::import::Hidden;
 
 /// Parameters of a role write, other than the token settings.
 const OWN_FIELDS: [Field; 10] = [

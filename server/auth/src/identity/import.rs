@@ -3,9 +3,25 @@
 
 use keyward_api::import::content;
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::{Alias, Entity, Group, GroupAlias, GroupKind, Place};
-use keyward_core::identity::subjects::{above, change, rows, rules};
-use keyward_core::pipeline::import::{At, Given, Importer, Prepared, id_of, mount_of, state_of, unknown_form, waits};
+use keyward_core::identity::subjects::above;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::records::Alias;
+use keyward_core::identity::subjects::records::Entity;
+use keyward_core::identity::subjects::records::Group;
+use keyward_core::identity::subjects::records::GroupAlias;
+use keyward_core::identity::subjects::records::GroupKind;
+use keyward_core::identity::subjects::records::Place;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::subjects::rules;
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Importer;
+use keyward_core::pipeline::import::Prepared;
+use keyward_core::pipeline::import::id_of;
+use keyward_core::pipeline::import::mount_of;
+use keyward_core::pipeline::import::state_of;
+use keyward_core::pipeline::import::unknown_form;
+use keyward_core::pipeline::import::waits;
 use keyward_core::tables::ledger::Ledger;
 use keyward_model::{Id, SecretBytes, Table, Timestamp};
 use keyward_state::{Columns, Draft};

@@ -1,9 +1,17 @@
 //! Imports tokens from Vault, preserving their expiry, uses, period and parent.
 
+use keyward_api::import::content;
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::sanitize_policies;
 use keyward_state::Draft;
 
+use keyward_api::import::content;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Origin;
+use keyward_core::identity::token::Token;
+use keyward_core::identity::token::TokenKind;
+use keyward_core::identity::token::imported;
+use keyward_core::identity::token;
 use keyward_core::pipeline::import::At;
 use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Importer;
@@ -14,13 +22,6 @@ use keyward_core::pipeline::import::state_of;
 use keyward_core::pipeline::import::taken;
 use keyward_core::pipeline::import::unknown_form;
 use keyward_core::pipeline::import::waits;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token;
-use keyward_core::identity::token::Origin;
-use keyward_core::identity::token::Token;
-use keyward_core::identity::token::TokenKind;
-use keyward_core::identity::token::imported;
-use keyward_api::import::content;
 
 /// A token, by its accessor.
 pub(super) const TOKEN: Importer = Importer {

@@ -3,7 +3,11 @@
 use keyward_api::import::Hidden;
 use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::{At, Change, Given, Importer, Prepared};
+use keyward_core::pipeline::import::At;
+use keyward_core::pipeline::import::Change;
+use keyward_core::pipeline::import::Given;
+use keyward_core::pipeline::import::Importer;
+use keyward_core::pipeline::import::Prepared;
 use keyward_kv::to_stored;
 use keyward_model::SecretBytes;
 use keyward_model::event::EventKind;
@@ -12,7 +16,8 @@ use keyward_state::keys::Keys;
 use keyward_wire::json::{Limits, Object};
 
 use super::kv2;
-use crate::store::{SecretStore, canonical};
+use crate::store::SecretStore;
+use crate::store::canonical;
 
 /// A secret of KV version 1, by its path.
 pub(super) const KV1: Importer = Importer {

@@ -2,10 +2,10 @@
 
 use keyward_model::secret_uri;
 use keyward_core::audit::references;
+use keyward_model::text::printable;
 use serde_json::{Value, json};
 
 use super::names::{self, Names};
-use crate::output::printable;
 
 const COLUMNS: usize = 7;
 const HEADERS: [&str; COLUMNS] = ["Time", "Node", "Who", "From", "Action", "What", "Outcome"];

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_api::import::content::{self, Author, Secret};
 use keyward_kv::{Attribution, Client, Deed, Imported, ImportedVersion};
 use keyward_model::Id;
 use sha2::{Digest as _, Sha256};
@@ -14,13 +15,13 @@ use keyward_core::pipeline::import::Prepared;
 use keyward_core::pipeline::import::unknown_form;
 use keyward_core::error::Refusal;
 use crate::engines::imported::{KV1, check_path, value};
-use keyward_api::import::content;
-use keyward_api::import::content::Author;
-use keyward_api::import::content::Secret;
 use crate::store::Authors;
 use crate::store::ImportedRecord;
 use crate::store::Origin;
 use crate::store::SecretStore;
+use keyward_api::import::content::Author;
+use keyward_api::import::content::Secret;
+use keyward_api::import::content;
 
 /// A secret, by its path.
 pub(super) const SECRET: Importer = Importer { prepare, ..KV1 };
