@@ -271,7 +271,7 @@ mod tests {
             (&[], "secret/a?version=3", "`secret/a` -version=3"),
             (&[], "secret/../a", "relative"),
             (&[], "KV://secret/a", "lower case"),
-            (&[], "sys/a", "system's own"),
+            (&[], "sys/a", "is reserved"),
             (&[("alias", "latest")], "secret/a", "an alias is"),
         ] {
             let error = parts(flags).uri(name).unwrap_err().explain();

@@ -285,7 +285,7 @@ mod tests {
             (404, "1 error occurred:\n\t* unsupported path\n\n", "does not offer `x/y`"),
             (405, "", "does not take PUT"),
             (405, "the store cannot do this: it is a file", "error: the store cannot do this: it is a file"),
-            (502, "what the store gives cannot be read: a.yaml, line 1", "secrets store"),
+            (502, "the store's data cannot be read: a.yaml, line 1", "secrets store"),
             (400, "plugin not found in the catalog: transit", "does not offer the engine `transit`"),
             (
                 400,

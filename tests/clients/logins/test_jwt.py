@@ -106,7 +106,7 @@ class Jwt(Case):
         for cause, settings in {
             "nothing answers": {"jwks_url": f"https://127.0.0.1:{port()}"},
             "not trusted": {"jwks_url": f"{url}/keys", "jwks_ca_pem": Certificate("CN=other", ca=True).pem},
-            "answers 404": {"jwks_url": f"{url}/missing"},
+            "returned 404": {"jwks_url": f"{url}/missing"},
             "a JSON object": {"jwks_url": f"{url}/text"},
             "too large": {"jwks_url": f"{url}/large"},
             "names the issuer": {"oidc_discovery_url": url, "oidc_discovery_ca_pem": CA.pem},

@@ -234,7 +234,7 @@ class Kubernetes(Case):
         self.assertNotIn(self.reviewer, str(self.node.root.read(f"{self.at}/config")))
         elsewhere, token = Issuer(), account()
         self.configure(kubernetes_host=elsewhere.url)
-        self.denied(token, "answers 404")
+        self.denied(token, "returned 404")
         self.assertEqual([request.headers["Authorization"] for request in elsewhere.requests], [f"Bearer {token}"])
         self.configure(kubernetes_ca_cert="")
         self.token(self.login(token))

@@ -98,7 +98,7 @@ class Oidc(Case):
         self.role(bound_claims={"team": "ops"})
         self.issuer.pages["/userinfo"] = {"sub": "job", "team": "ops"}
         self.token(self.finish(self.begin()))
-        self.refused(self.finish(self.begin(), sub="other"), "another subject")
+        self.refused(self.finish(self.begin(), sub="other"), "different subject")
         self.role(max_age=60)
         self.refused(self.finish(self.begin(), auth_time=1), "older than max_age")
 

@@ -44,6 +44,6 @@ fn idle_connections_leave_the_log_its_files() {
     // Whoever has a token gets in nevertheless, and those who had none make room.
     Client::new(&server.address, client.token()).get("secret/data/large").expect(200);
     assert!(server.is_alive());
-    assert!(server.stderr().contains("128 connections are taken at once, not 10000"), "{}", server.stderr());
+    assert!(server.stderr().contains("connections are limited to 128, not 10000"), "{}", server.stderr());
     drop(idle);
 }

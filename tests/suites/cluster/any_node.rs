@@ -185,7 +185,7 @@ fn a_stale_read_is_told_its_age_and_bounded_by_it() {
     assert_eq!(refused.header("Retry-After"), Some("1"));
     here.get("secret/data/app").expect(503);
     let refused = here.post("secret/data/app", &json!({"data": {"k": "w"}})).expect(503);
-    assert!(refused.text().contains("no node leads"), "{}", refused.text());
+    assert!(refused.text().contains("there is no leader"), "{}", refused.text());
     cluster.restart(leader);
     cluster.settle();
     assert_eq!(here.get("secret/data/app").expect(200).json()["data"]["metadata"]["version"], 1, "nothing was written");

@@ -119,7 +119,7 @@ fn a_node_without_a_cluster_has_nothing_to_recover() {
     let mut server = Server::durable(&data);
     server.initialise();
     assert!(server.stop().success());
-    assert_refused(&recover(&data, &["--yes"]), "alone");
+    assert_refused(&recover(&data, &["--yes"]), "only member");
     let server = Server::durable(&data);
     assert_eq!(server.seal_status()["sealed"], json!(false));
 }

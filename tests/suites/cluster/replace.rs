@@ -62,7 +62,7 @@ fn a_node_that_still_runs_is_replaced_and_the_leader_dies_meanwhile() {
     cluster.join(new, &token).unwrap();
     let again = cluster.add();
     let said = cluster.join(again, second["data"]["join_token"].as_str().unwrap()).expect_err("a second successor");
-    assert!(said.contains("takes the place of this member already"), "{said}");
+    assert!(said.contains("is already replacing this member"), "{said}");
     cluster.nodes.pop();
     cluster.kill(leader);
     let (_, election) = cluster.await_leader(&cluster.others(&[leader]));

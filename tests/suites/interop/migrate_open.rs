@@ -362,7 +362,7 @@ fn a_transit_seal_is_opened_with_its_server_and_bad_input_changes_nothing() {
     let mut changed = bytes.clone();
     changed[bytes.len() / 2] ^= 1;
     for (content, cause) in
-        [(&bytes[..bytes.len() / 2], "cut off"), (&changed, "changed or damaged"), (b"hello", "no snapshot")]
+        [(&bytes[..bytes.len() / 2], "truncated"), (&changed, "changed or damaged"), (b"hello", "not a Vault")]
     {
         std::fs::write(folder.path().join("bad"), content).unwrap();
         open(address, &ours, &folder.path().join("bad"), &keys.join("\n"), &[]).fails(cause);

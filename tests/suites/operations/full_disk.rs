@@ -82,7 +82,7 @@ fn refuses(server: &mut Server, root: &str, known: &BTreeSet<String>, time: usiz
     let mut client = Client::new(&server.address, root);
     let refused = write(&mut client, &format!("refused/{time}")).unwrap().expect(503).text();
     assert!(refused.contains("the disk is full: nothing was written"), "{refused}");
-    assert!(refused.contains("writes are taken again when ") && refused.contains(" MiB are free"), "{refused}");
+    assert!(refused.contains("writes resume when ") && refused.contains(" MiB are free"), "{refused}");
     assert!(known.len() >= SOME);
     for path in known.iter().take(20) {
         assert_eq!(value_of(&mut client, path), json!(value(path)), "{path}");

@@ -116,7 +116,7 @@ fn live_through(kind: &str, init: &Value) {
     cluster.restart(2);
     // Nobody but the unsealed one may lead.
     let refused = cluster.client(0).call("PUT", "sys/step-down", None).expect(503).text();
-    assert!(refused.contains("no other node took the lead"), "{refused}");
+    assert!(refused.contains("no other node took over as leader"), "{refused}");
     assert_eq!(cluster.await_leader(&ALL).0, 0);
 
     // Each is unsealed by itself; the next one is not by that.
@@ -320,7 +320,7 @@ fn nobody_is_unsealed_where_one_side_was_not_told_to() {
     cluster.wait("it asked the others", || (denied(&cluster) >= 2).then_some(()));
     let (said, _) = cluster.wait("it says why", || {
         let said = cluster.server(2).stderr();
-        said.contains("not switched on here").then_some(said)
+        said.contains("not enabled here").then_some(said)
     });
     assert!(!said.contains("panicked"), "{said}");
     assert_silent(&cluster, 2);

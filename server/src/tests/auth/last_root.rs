@@ -23,7 +23,7 @@ fn the_last_root_token_is_spared_for_whoever_asks_for_that() {
         // A child is a root token, too, and ends with its parent.
         assert_eq!(create("auth/token/create").await.0, 200);
         let (status, text) = revoke("auth/token/revoke-self", "{}", true).await;
-        assert!(status == 400 && text.contains("a token that was made with it ends with it"), "{status} {text}");
+        assert!(status == 400 && text.contains("its child token would also be revoked"), "{status} {text}");
         assert_eq!(revoke("auth/token/revoke", other, true).await.0, 204, "its parent stays");
 
         assert_eq!(create("auth/token/create-orphan").await.0, 200);

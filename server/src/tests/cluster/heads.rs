@@ -183,7 +183,7 @@ fn a_stream_that_is_not_what_is_remembered_is_told_apart() {
         let shorter: String = text.split_inclusive('\n').take(4).collect();
         std::fs::write(&file, shorter).unwrap();
         let error = check_own(&open(&folder), worker.reader()).unwrap_err();
-        assert!(error.contains("ends at record 4") && error.contains("remembers record 6"), "{error}");
+        assert!(error.contains("ends at record 4") && error.contains("stored head is record 6"), "{error}");
 
         std::fs::remove_file(&file).unwrap();
         let error = check_own(&open(&folder), worker.reader()).unwrap_err();

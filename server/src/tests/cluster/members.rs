@@ -299,7 +299,7 @@ fn another_cluster_and_old_data_are_told_apart() {
     let entropy = SeededEntropy::new(1);
     let mixed = JoinToken::draw(theirs.cluster, theirs.authority, ours.addresses.clone(), expires, None, &entropy);
     let error = join(&config(folder.path(), "new"), mixed.text().unwrap().expose()).unwrap_err().to_string();
-    assert!(error.contains("not of the cluster that made the join token"), "{error}");
+    assert!(error.contains("not in the cluster that made the join token"), "{error}");
 
     let api = one.0.app.config.listen.address.to_string();
     let wrong = JoinToken::draw(ours.cluster, ours.authority, vec![api], expires, None, &entropy);
@@ -475,7 +475,7 @@ fn a_node_alone_is_replaced_and_its_successor_not_before_that() {
     join(&two, &token_of(&one, &json!({ "replace": "one" }))).unwrap();
     let body = json!({ "replace": "two" }).to_string();
     let (status, answer) = ask(one.0.app.config.listen.address, &one.1, "POST", "sys/cluster/join-token", &body);
-    assert!(status == 400 && answer.to_string().contains("takes the place of another member"), "{status} {answer}");
+    assert!(status == 400 && answer.to_string().contains("is still replacing another member"), "{status} {answer}");
 
     let two = boot::start(two, None).unwrap();
     until("the new one is the cluster", || {

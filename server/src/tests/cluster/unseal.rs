@@ -97,7 +97,7 @@ fn only_the_last_start_of_a_member_with_the_same_seals_gets_the_key_and_not_too_
     assert!(rubbish.is_err());
 
     let said = (0..32).find_map(|_| say(&one.0, &held, &trusted, generation).err()).unwrap();
-    assert!(said.to_string().contains("too often"), "{said}");
+    assert!(said.to_string().contains("too many requests"), "{said}");
 
     // As if a rotated keyring had not opened: it asks nobody now, and would after its next start.
     two.app.barrier.seal();

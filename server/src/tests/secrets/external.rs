@@ -208,12 +208,12 @@ fn what_does_not_work_is_not_mounted() {
             ("address", json!("http://10.0.0.1:8200"), "nothing was changed"),
             ("address", json!(""), "`store.address`"),
             ("mount", json!("none"), "nothing was changed"),
-            ("mount", json!("cubbyhole"), "no KV engine"),
+            ("mount", json!("cubbyhole"), "not KV"),
             ("token", json!("wrong"), "the store refuses this server"),
             ("token", Value::Null, "`role_id` and `secret_id`"),
             ("secret_id", json!("x"), "either a `token`"),
             ("adress", json!("x"), "no member `adress`"),
-            ("mount", json!(7), "must be a text"),
+            ("mount", json!(7), "must be a string"),
         ] {
             let mut body = store.enable("secret");
             body["store"][name] = value;
@@ -223,7 +223,7 @@ fn what_does_not_work_is_not_mounted() {
         }
         assert!(worker.tables().unwrap().mounts.get("other/").is_none());
         let (status, told) = post(worker, "sys/mounts/x", &json!({ "type": "kv", "store": {} })).await;
-        assert!(status == 400 && told["errors"][0].as_str().unwrap().contains("no other store"), "{told}");
+        assert!(status == 400 && told["errors"][0].as_str().unwrap().contains("no external store"), "{told}");
     });
 }
 

@@ -73,7 +73,7 @@ fn a_mount_that_cannot_work_is_refused_with_the_reason() {
             ("yaml", json!("/etc/secrets.yaml"), "must lie below"),
             ("yaml", json!("run"), "is not there"),
             ("file", json!("other"), "other: the folder is not there"),
-            ("file", json!(1), "must be a text"),
+            ("file", json!(1), "must be a string"),
         ] {
             let body = json!({ "type": kind, "store": { "path": path } }).to_string();
             let (status, answer) = ask(worker, "root", "POST", "sys/mounts/dev", &body).await;
