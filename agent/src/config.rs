@@ -9,10 +9,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use keyward_policy::text::{Entry, entries};
-use keyward_node::files;
-use keyward_sdk::Error;
-use keyward_sdk::Setting;
-use keyward_sdk::files;
+use keyward_sdk::{Error, Setting, files};
 
 pub(super) use self::block::Block;
 use super::method::CertFiles;

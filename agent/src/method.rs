@@ -6,12 +6,8 @@ use std::{fs, io};
 use keyward_api::Hidden;
 use keyward_api::auth::{Auth, Credentials, NewSecretId};
 use keyward_model::Secret;
-use keyward_auth::kubernetes::pod;
 use keyward_model::text::pasted;
-use keyward_node::files;
-use keyward_sdk::Client;
-use keyward_sdk::Error;
-use keyward_sdk::files;
+use keyward_sdk::{Client, Error, files};
 
 use super::config::Block;
 use crate::describe;

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyward_api::import::Known;
-use keyward_api::import::Source;
+use keyward_api::import::{Known, Source};
 use keyward_model::text::printable;
 use keyward_snapshot::Snapshot;
 

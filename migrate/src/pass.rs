@@ -5,8 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use keyward_api::import::Done;
-use keyward_api::import::Outcome;
+use keyward_api::import::{Done, Outcome};
 
 use super::item::{ImportItem, Sort, State};
 use super::names::Clash;

@@ -13,18 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyward_api::import::content::{self, Lifetimes, Lockout};
 use keyward_model::Timestamp;
-use keyward_api::import::content::Lifetimes;
-use keyward_api::import::content::Lockout;
-use keyward_api::import::content;
-use keyward_snapshot::Error as SnapshotError;
-use keyward_snapshot::Mount;
-use keyward_snapshot::PolicyKind;
-use keyward_snapshot::Snapshot;
+use keyward_snapshot::{Error as SnapshotError, Mount, PolicyKind, Snapshot};
 
-use super::Options;
 use super::item::{ImportItem, State};
 use super::names::Names;
-use super::rules;
+use super::{Options, rules};
 use crate::error::Error;
 
 /// Takes each thing as it is read.

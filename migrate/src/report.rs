@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use keyward_api::import::Done;
-use keyward_api::import::Outcome;
+use keyward_api::import::{Done, Outcome};
 use keyward_model::text::printable;
 use keyward_snapshot::Snapshot;
 use serde_json::{Map, Value, json};

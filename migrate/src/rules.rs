@@ -7,7 +7,6 @@ use keyward_api::import::Known;
 use keyward_model::Timestamp;
 use keyward_model::text::printable;
 use keyward_policy::{Acl, Capabilities, Operation, Policy, Rule, Subject};
-use keyward_api::import::Known;
 use keyward_snapshot::Product;
 
 use super::names::Names;

@@ -6,9 +6,7 @@ use std::sync::{Arc, Mutex};
 use gotmpl::parse::Node;
 use gotmpl::{MissingKey, TemplateError, Value};
 use keyward_model::text::printable;
-use keyward_node::files;
-use keyward_sdk::Error;
-use keyward_sdk::files;
+use keyward_sdk::{Error, files};
 use zeroize::Zeroizing;
 
 use super::functions::{self, Context};

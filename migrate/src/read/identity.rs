@@ -2,8 +2,7 @@
 
 use std::collections::HashSet;
 
-use keyward_api::import::content::TOKEN_STORE;
-use keyward_api::import::content;
+use keyward_api::import::content::{self, TOKEN_STORE};
 use keyward_snapshot::{Alias, Group};
 
 use super::{Reader, Sink};

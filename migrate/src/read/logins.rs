@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyward_api::import::Hidden;
-use keyward_api::import::content::ROLE_KEY;
-use keyward_api::import::content::SecretId;
+use keyward_api::import::content::{ROLE_KEY, SecretId};
 use keyward_snapshot::{AppRole, Definition, Mount};
 use serde_json::Value;
 

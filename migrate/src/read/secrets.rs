@@ -3,11 +3,6 @@
 use keyward_api::import::Hidden;
 use keyward_api::import::content::{Author, KvConfig, Secret, Version};
 use keyward_model::SecretBytes;
-use keyward_api::import::Hidden;
-use keyward_api::import::content::Author;
-use keyward_api::import::content::KvConfig;
-use keyward_api::import::content::Secret;
-use keyward_api::import::content::Version;
 use keyward_snapshot::{Actor, Kv2Secret, Mount};
 use serde_json::json;
 

@@ -4,8 +4,6 @@ use std::collections::HashMap;
 
 use keyward_api::import::{Hidden, content};
 use keyward_model::Timestamp;
-use keyward_api::import::Hidden;
-use keyward_api::import::content;
 use keyward_snapshot::{Mount, Token};
 
 use super::{Reader, Sink, or_unreadable, signed};

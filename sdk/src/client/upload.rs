@@ -5,8 +5,6 @@ use std::path::Path;
 
 use keyward_api::backup::{KEY_HEADER, MEDIA_TYPE};
 use keyward_model::SecretBytes;
-use keyward_backup::format::KEY_HEADER;
-use keyward_backup::format::MEDIA_TYPE;
 use zeroize::Zeroizing;
 
 use super::STREAM_MAX;

@@ -1,6 +1,5 @@
 //! Methods whose credential somebody else issued: a JWT, a service account, a certificate, a session at an OIDC provider.
 
-use keyward_auth::kubernetes::pod;
 use keyward_model::text::pasted;
 use keyward_sdk::files::service_account_token;
 use serde_json::Value;

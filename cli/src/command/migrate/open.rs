@@ -11,14 +11,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use keyward_api::import::Begin;
-use keyward_api::import::Hidden;
-use keyward_api::import::Known;
-use keyward_api::import::Source;
 use keyward_api::status::InitStatus;
-use keyward_migrate::Import;
-use keyward_migrate::Options;
-use keyward_migrate::Reporter;
+use keyward_migrate::{Import, Options, Reporter};
 
 use super::DIFFERENT;
 use crate::command::Session;

@@ -1,8 +1,10 @@
 //! Imports roles and secret IDs from Vault. Vault stores only an HMAC of each secret ID, so the role is imported with
 //! its HMAC key.
 
-use keyward_api::import::Hidden;
-use keyward_api::import::content::{self, ROLE_KEY};
+use keyward_api::import::content::ROLE_KEY;
+use keyward_api::import::{Hidden, content};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::import::{At, Given, Importer, Prepared, state_of, unknown_form, waits};
 use keyward_model::{Id, SecretBytes};
 use keyward_state::Draft;
 use keyward_wire::fields::Field;
@@ -11,17 +13,6 @@ use super::role::{self, Role};
 use super::rows::{self, Key};
 use super::secret_id::{Digest, SecretId};
 use crate::text::check_name;
-use keyward_api::import::Hidden;
-use keyward_api::import::content::ROLE_KEY;
-use keyward_api::import::content;
-use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::At;
-use keyward_core::pipeline::import::Given;
-use keyward_core::pipeline::import::Importer;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::pipeline::import::state_of;
-use keyward_core::pipeline::import::unknown_form;
-use keyward_core::pipeline::import::waits;
 
 pub(super) const IMPORTERS: &[Importer] = &[
     Importer {

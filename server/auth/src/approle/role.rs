@@ -1,17 +1,14 @@
 //! AppRole roles: login constraints and token settings. Data and validation only, no storage.
 
 use keyward_api::import::Hidden;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::login::{Settings, settings};
 use keyward_model::Id;
 use keyward_wire::cidr::Cidr;
 use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::Kind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-
-use keyward_api::import::Hidden;
-use keyward_core::error::Refusal;
-use keyward_core::pipeline::login::Settings;
-use keyward_core::pipeline::login::settings;
 
 /// Parameters of a role write, other than the token settings.
 const OWN_FIELDS: [Field; 10] = [

@@ -1,27 +1,15 @@
 //! Imports tokens from Vault, preserving their expiry, uses, period and parent.
 
 use keyward_api::import::content;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::identity::token::{Origin, Token, TokenKind, imported};
+use keyward_core::pipeline::import::{
+    At, Given, Importer, Prepared, id_of, mount_of, state_of, taken, unknown_form, waits,
+};
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::sanitize_policies;
 use keyward_state::Draft;
-
-use keyward_api::import::content;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token::Origin;
-use keyward_core::identity::token::Token;
-use keyward_core::identity::token::TokenKind;
-use keyward_core::identity::token::imported;
-use keyward_core::identity::token;
-use keyward_core::pipeline::import::At;
-use keyward_core::pipeline::import::Given;
-use keyward_core::pipeline::import::Importer;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::pipeline::import::id_of;
-use keyward_core::pipeline::import::mount_of;
-use keyward_core::pipeline::import::state_of;
-use keyward_core::pipeline::import::taken;
-use keyward_core::pipeline::import::unknown_form;
-use keyward_core::pipeline::import::waits;
 
 /// A token, by its accessor.
 pub(super) const TOKEN: Importer = Importer {
@@ -102,7 +90,9 @@ fn put(draft: &mut Draft<'_>, at: At<'_>, given: &content::Token, mut token: Tok
         }
         // A token's parent never changes, so the token tree cannot form a cycle.
         (None, Some(_), Some(here)) if here.token.login.is_none() => here.group.clone(),
-        (None, Some(parent), None) => find(draft, parent)?.ok_or(waits("its parent has not been imported"))?.key.to_vec(),
+        (None, Some(parent), None) => {
+            find(draft, parent)?.ok_or(waits("its parent has not been imported"))?.key.to_vec()
+        }
         (None, _, _) => Vec::new(),
     };
     token.orphan = token.login.is_some() || group.is_empty();

@@ -1,20 +1,15 @@
 //! Imports ACL policies from Vault.
 
 use keyward_api::import::content::Policy;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::import::{At, Given, Importer, Prepared, state_of};
+use keyward_core::tables::policies;
+use keyward_core::tables::policies::Stored;
 use keyward_model::{SecretBytes, Table};
 use keyward_policy::DEFAULT_POLICY;
 use keyward_state::Draft;
 
 use super::write::NAME_BYTES_MAX;
-use keyward_api::import::content::Policy;
-use keyward_core::error::Refusal;
-use keyward_core::pipeline::import::At;
-use keyward_core::pipeline::import::Given;
-use keyward_core::pipeline::import::Importer;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::pipeline::import::state_of;
-use keyward_core::tables::policies::Stored;
-use keyward_core::tables::policies;
 
 /// Importer for policies, keyed by local name.
 pub const POLICY: Importer = Importer {

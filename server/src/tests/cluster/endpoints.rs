@@ -1,7 +1,7 @@
 use std::rc::Rc;
 
 use keyward_core::runtime::worker::Worker;
-use keyward_raft::{Member, Role};
+use keyward_raft::Role;
 
 use crate::testing::{ask, on_a_node};
 
@@ -21,4 +21,3 @@ fn nobody_gets_a_vote_that_cannot_be_recorded_before() {
         assert_eq!(learner.role, Role::Learner, "nothing took effect");
     });
 }
-

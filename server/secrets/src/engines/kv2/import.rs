@@ -3,25 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyward_api::import::content::{self, Author, Secret};
+use keyward_api::import::content;
+use keyward_api::import::content::{Author, Secret};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::import::{At, Given, Importer, Prepared, unknown_form};
 use keyward_kv::{Attribution, Client, Deed, Imported, ImportedVersion};
 use keyward_model::Id;
 use sha2::{Digest as _, Sha256};
 
-use keyward_core::pipeline::import::At;
-use keyward_core::pipeline::import::Given;
-use keyward_core::pipeline::import::Importer;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::pipeline::import::unknown_form;
-use keyward_core::error::Refusal;
 use crate::engines::imported::{KV1, check_path, value};
-use crate::store::Authors;
-use crate::store::ImportedRecord;
-use crate::store::Origin;
-use crate::store::SecretStore;
-use keyward_api::import::content::Author;
-use keyward_api::import::content::Secret;
-use keyward_api::import::content;
+use crate::store::{Authors, ImportedRecord, Origin, SecretStore};
 
 /// A secret, by its path.
 pub(super) const SECRET: Importer = Importer { prepare, ..KV1 };
