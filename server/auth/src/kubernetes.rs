@@ -5,7 +5,7 @@
 
 mod config;
 
-pub mod pod;
+mod pod;
 
 mod api;
 
@@ -13,11 +13,10 @@ mod role;
 
 mod login;
 
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine};
+
 use super::entries::{self, logs_in, reads, writes};
 use super::import;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::Engine;
 
 const KIND: &str = "kubernetes";
 

@@ -26,11 +26,6 @@ pub use self::read::{check, manifest};
 pub use self::unpack::{Unpacked, rehearse};
 pub use self::write::write;
 
-/// The media type of a backup.
-pub const MEDIA_TYPE: &str = "application/gzip";
-/// Request header that carries the keys for a restore.
-pub const KEY_HEADER: &str = "keyward-backup-key";
-
 /// File layout version that this release writes, and the newest it reads.
 const LAYOUT: u32 = 1;
 /// Archive members, in order. The state parts follow the manifest.

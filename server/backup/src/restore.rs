@@ -6,6 +6,7 @@ pub mod state;
 
 mod secrets;
 
+use keyward_api::backup::KEY_HEADER;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Act, Endpoint, Guard, Runs, Told};
@@ -17,7 +18,7 @@ use keyward_wire::answer::Answer;
 use serde_json::json;
 
 use self::state::Target;
-use crate::format::{BackupError, KEY_HEADER};
+use crate::format::BackupError;
 
 /// The restore endpoints.
 pub const ENDPOINTS: &[Endpoint] = &[

@@ -5,6 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use keyward_model::text::decode;
+
 /// Creates a directory and any missing parents with mode 0700.
 ///
 /// # Errors
@@ -38,27 +40,6 @@ pub fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
 /// The file cannot be read, or has another encoding; the message names the line.
 pub fn read_text(path: &Path) -> io::Result<String> {
     decode(fs::read(path)?).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
-}
-
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => match String::from_utf8(bytes) {
-            Ok(text) => Ok(text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned()),
-            Err(error) => {
-                let before = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
-                let line = before.filter(|byte| **byte == b'\n').count() + 1;
-                Err(format!("line {line} is not UTF-8: save the file in that encoding"))
-            }
-        },
-    }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let text = String::from_utf16(&pairs.iter().copied().map(unit).collect::<Vec<_>>());
-    text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "begins as UTF-16 and is not: save the file in UTF-8".into())
 }
 
 /// Returns a warning if other users can read or modify a secret file. Group read access is allowed, because that is how
@@ -126,24 +107,6 @@ mod tests {
         fs::create_dir(folder.path().join("key.new")).unwrap();
         assert!(write_private(&path, b"lost").is_err());
         assert_eq!(fs::read(&path).unwrap(), b"new");
-    }
-
-    #[test]
-    fn decodes_utf8_and_utf16() {
-        let utf16 = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
-            let text = "schlüssel\r\n".encode_utf16().flat_map(bytes);
-            mark.into_iter().chain(text).collect::<Vec<u8>>()
-        };
-        for bytes in [
-            "schlüssel\r\n".as_bytes().to_vec(),
-            "\u{feff}schlüssel\r\n".as_bytes().to_vec(),
-            utf16([0xff, 0xfe], u16::to_le_bytes),
-            utf16([0xfe, 0xff], u16::to_be_bytes),
-        ] {
-            assert_eq!(decode(bytes).unwrap(), "schlüssel\r\n");
-        }
-        assert!(decode(b"one\ntwo\nschl\xfcssel".to_vec()).unwrap_err().contains("line 3"));
-        assert!(decode(b"\xff\xfea".to_vec()).is_err());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request as HttpRequest, Response, Uri, header};
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2::SendRequest;
-use keyward_backup::format;
+use keyward_api::backup;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::pep;
 use keyward_core::pipeline::pep::Elsewhere;
@@ -48,7 +48,7 @@ const AGAIN_MAX: Duration = Duration::from_secs(10);
 
 /// Headers that contain secrets.
 const SECRETS: [HeaderName; 6] = [
-    HeaderName::from_static(format::KEY_HEADER),
+    HeaderName::from_static(backup::KEY_HEADER),
     HeaderName::from_static("x-vault-token"),
     header::AUTHORIZATION,
     HeaderName::from_static("dpop"),
@@ -301,7 +301,7 @@ async fn try_send(
         _ => {}
     }
     let (parts, body) = response.into_parts();
-    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM || kind == format::MEDIA_TYPE) {
+    if parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == EVENT_STREAM || kind == backup::MEDIA_TYPE) {
         // The stream lasts until the leader or the link closes it.
         return Ok(Some(Response::from_parts(parts, Body::stream(Box::pin(body.map_err(BoxError::from))))));
     }

@@ -14,7 +14,7 @@ const NAMES: [&str; 3] = ["kubernetes.default", "kubernetes.default.svc", "kuber
 ///
 /// # Errors
 /// The file cannot be read; the message has its path and the cause.
-pub fn token() -> Result<Secret<String>, String> {
+pub(super) fn token() -> Result<Secret<String>, String> {
     let text = Secret::new(read("token")?);
     Ok(Secret::new(text.expose().trim().to_owned()))
 }

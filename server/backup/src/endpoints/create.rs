@@ -5,6 +5,7 @@ use std::time::Instant;
 use futures_util::stream;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
+use keyward_api::backup::MEDIA_TYPE;
 use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
@@ -13,7 +14,6 @@ use keyward_wire::answer::{Answer, BoxError, Form};
 use tokio::sync::oneshot;
 
 use crate::create;
-use crate::format::MEDIA_TYPE;
 use crate::status::Taken;
 
 /// The backup download endpoint.
