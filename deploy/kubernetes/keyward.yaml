@@ -148,7 +148,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: keyward}
       containers:
         - name: keyward
-          image: registry.example/keyward:0.1.0
+          image: registry.example/keyward:0.6.0
           command: [keyward]
           args:
             - server

@@ -46,10 +46,19 @@ mod tests {
 
     #[test]
     fn decodes_utf8_and_utf16() {
-        for bytes in [&b"a"[..], b"\xef\xbb\xbfa", b"\xff\xfea\0", b"\xfe\xff\0a"] {
-            assert_eq!(decode(bytes.to_vec()).unwrap(), "a");
+        let utf16 = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
+            let text = "schlüssel\r\n".encode_utf16().flat_map(bytes);
+            mark.into_iter().chain(text).collect::<Vec<u8>>()
+        };
+        for bytes in [
+            "schlüssel\r\n".as_bytes().to_vec(),
+            "\u{feff}schlüssel\r\n".as_bytes().to_vec(),
+            utf16([0xff, 0xfe], u16::to_le_bytes),
+            utf16([0xfe, 0xff], u16::to_be_bytes),
+        ] {
+            assert_eq!(decode(bytes).unwrap(), "schlüssel\r\n");
         }
-        assert!(decode(b"a\n\xe4".to_vec()).unwrap_err().starts_with("line 2 "));
+        assert!(decode(b"one\ntwo\nschl\xfcssel".to_vec()).unwrap_err().contains("line 3"));
         assert!(decode(b"\xff\xfea".to_vec()).is_err());
     }
 }

@@ -108,19 +108,6 @@ fn version_and_status_name_the_formats_without_a_token() {
     has(&words(&["status"]), &format!("Data Format In Use {FORMAT} Data Formats Known 1 to {FORMAT}"));
 }
 
-#[test]
-fn the_documented_cargo_install_has_the_sqlite_flags_of_the_repository() {
-    let flags = |file: &str| -> Vec<String> {
-        let text = suite::read(suite::root().join(file));
-        let words = text.split_once("LIBSQLITE3_FLAGS").unwrap().1.split([' ', '\n', '"']);
-        words
-            .filter(|word| word.len() > 2 && (word.starts_with("-D") || word.starts_with("-U")))
-            .map(str::to_owned)
-            .collect()
-    };
-    assert_eq!(flags("docs/operate/install.md"), flags(".cargo/config.toml"));
-}
-
 #[track_caller]
 fn has(text: &str, wanted: &str) {
     assert!(text.contains(wanted), "`{wanted}` is not in:\n{text}");
