@@ -85,3 +85,12 @@ pub struct NewSecretId {
     #[serde(deserialize_with = "lenient")]
     pub secret_id: Option<Hidden>,
 }
+
+/// The `data` of `PUT auth/<mount>/oidc/auth_url`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct OidcAuthUrl {
+    /// The provider's login page; empty if the redirect URI is not allowed.
+    #[serde(deserialize_with = "lenient")]
+    pub auth_url: Option<String>,
+}

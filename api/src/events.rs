@@ -38,3 +38,33 @@ impl ChangeEvent {
         SecretUri::parse(self.uri.as_deref()?, Form::Secret).ok()
     }
 }
+
+/// All fields of an event, for display.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct EventDetails {
+    /// The kind of change, including kinds that [`EventKind`] does not list.
+    #[serde(rename = "type", deserialize_with = "lenient")]
+    pub kind: String,
+    /// When it happened, in RFC 3339.
+    #[serde(deserialize_with = "lenient")]
+    pub time: String,
+    /// The URI of the secret.
+    #[serde(deserialize_with = "lenient")]
+    pub uri: Option<String>,
+    /// The opaque reference to the secret.
+    #[serde(deserialize_with = "lenient")]
+    pub resource_ref: Option<String>,
+    /// The version of the secret.
+    #[serde(deserialize_with = "lenient")]
+    pub version: Option<u64>,
+    /// The alias that moved.
+    #[serde(deserialize_with = "lenient")]
+    pub alias: Option<String>,
+    /// The affected grant.
+    #[serde(deserialize_with = "lenient")]
+    pub grant_id: Option<String>,
+    /// The activated policy version.
+    #[serde(deserialize_with = "lenient")]
+    pub policy_version: Option<String>,
+}

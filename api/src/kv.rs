@@ -1,6 +1,9 @@
 //! The KV secrets engine, version 2. In version 1, bodies are plain [`SecretData`].
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use crate::{SecretData, lenient};
 
@@ -16,6 +19,33 @@ pub struct SecretVersion {
     pub metadata: VersionMetadata,
 }
 
+/// The `data` of `GET <mount>/metadata/<path>`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct SecretMetadata {
+    /// The versions, keyed by number.
+    #[serde(deserialize_with = "lenient")]
+    pub versions: BTreeMap<String, VersionMetadata>,
+}
+
+/// The author of a change. Not every server reports it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Attribution {
+    /// The display name.
+    #[serde(deserialize_with = "lenient")]
+    pub actor: Option<String>,
+}
+
+/// The version aliases of a secret.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Aliases {
+    /// The version that each alias points to.
+    #[serde(deserialize_with = "lenient")]
+    pub aliases: BTreeMap<String, Option<u64>>,
+}
+
 /// The metadata of one version, and the `data` of the response to a write.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -23,6 +53,27 @@ pub struct VersionMetadata {
     /// The version number.
     #[serde(deserialize_with = "lenient")]
     pub version: Option<u64>,
+    /// When the version was written, in RFC 3339.
+    #[serde(deserialize_with = "lenient")]
+    pub created_time: Option<String>,
+    /// When the version was or will be deleted; empty if never.
+    #[serde(deserialize_with = "lenient")]
+    pub deletion_time: String,
+    /// Whether the value has been destroyed.
+    #[serde(deserialize_with = "lenient")]
+    pub destroyed: bool,
+    /// The custom metadata of the secret.
+    #[serde(deserialize_with = "lenient")]
+    pub custom_metadata: Map<String, Value>,
+    /// Who wrote the version.
+    #[serde(deserialize_with = "lenient")]
+    pub created_by: Attribution,
+    /// Who deleted the version.
+    #[serde(deserialize_with = "lenient")]
+    pub deleted_by: Attribution,
+    /// Who destroyed the version.
+    #[serde(deserialize_with = "lenient")]
+    pub destroyed_by: Attribution,
 }
 
 /// The body of `PUT <mount>/data/<path>`.

@@ -7,12 +7,16 @@
 
 pub mod auth;
 pub mod backup;
+pub mod bulk;
 pub mod envelope;
 pub mod error;
 pub mod events;
+pub mod grants;
+pub mod help;
 pub mod import;
 pub mod kv;
 pub mod mounts;
+pub mod policies;
 pub mod renewal;
 pub mod status;
 pub mod token;

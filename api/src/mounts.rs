@@ -1,9 +1,9 @@
-//! Mounts of secrets engines.
+//! Mounts of secrets engines and auth methods.
 
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use crate::lenient;
+use crate::{decode, lenient};
 
 /// The path below which a client looks up the mount of another path.
 pub const MOUNT_LOOKUP: &str = "sys/internal/ui/mounts/";
@@ -36,4 +36,161 @@ impl MountOptions {
     pub fn is_kv2(&self) -> bool {
         self.version == "2" || self.version == 2_u64
     }
+}
+
+/// The `data` of `GET sys/mounts` and `GET sys/auth`: the mounts by path, in the server's order.
+#[derive(Debug, Default, Deserialize)]
+#[serde(from = "Map<String, Value>")]
+pub struct MountTable(pub Vec<(String, MountEntry)>);
+
+impl From<Map<String, Value>> for MountTable {
+    fn from(mounts: Map<String, Value>) -> Self {
+        Self(mounts.into_iter().map(|(path, mount)| (path, decode(&mount))).collect())
+    }
+}
+
+impl MountTable {
+    /// The mount at `path`, which ends in a slash.
+    pub fn get(&self, path: &str) -> Option<&MountEntry> {
+        self.0.iter().find(|(mounted, _)| mounted == path).map(|(_, mount)| mount)
+    }
+}
+
+/// A mounted secrets engine or auth method.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct MountEntry {
+    /// The type of the engine or method.
+    #[serde(rename = "type", deserialize_with = "lenient")]
+    pub kind: Option<String>,
+    /// The accessor.
+    #[serde(deserialize_with = "lenient")]
+    pub accessor: Option<String>,
+    /// The UUID.
+    #[serde(deserialize_with = "lenient")]
+    pub uuid: Option<String>,
+    /// The description.
+    #[serde(deserialize_with = "lenient")]
+    pub description: Option<String>,
+    /// The type of the external store. Only Keyward sets it.
+    #[serde(deserialize_with = "lenient")]
+    pub provider: Option<String>,
+    /// The tunable settings.
+    #[serde(deserialize_with = "lenient")]
+    pub config: MountConfig,
+    /// The options of the engine.
+    #[serde(deserialize_with = "lenient")]
+    pub options: Option<Map<String, Value>>,
+}
+
+impl MountEntry {
+    /// The `version` option, if it is a string.
+    pub fn version(&self) -> Option<&str> {
+        self.options.as_ref()?.get("version")?.as_str()
+    }
+}
+
+/// The tunable settings of a mount.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct MountConfig {
+    /// The default TTL in seconds; 0 is the system default.
+    #[serde(deserialize_with = "lenient")]
+    pub default_lease_ttl: u64,
+    /// The maximum TTL in seconds; 0 is the system default.
+    #[serde(deserialize_with = "lenient")]
+    pub max_lease_ttl: u64,
+    /// The type of token that an auth method issues.
+    #[serde(deserialize_with = "lenient")]
+    pub token_type: Option<String>,
+}
+
+/// The `data` of `GET sys/internal/ui/mounts`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct VisibleMounts {
+    /// The auth methods visible to the caller.
+    #[serde(deserialize_with = "lenient")]
+    pub auth: MountTable,
+}
+
+/// The `data` of `POST sys/remount` and `GET sys/remount/status/<id>`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Remount {
+    /// The ID of the move.
+    #[serde(deserialize_with = "lenient")]
+    pub migration_id: String,
+    /// The progress; only in a status response.
+    #[serde(deserialize_with = "lenient")]
+    pub migration_info: RemountInfo,
+}
+
+/// The progress of moving a mount.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct RemountInfo {
+    /// `in-progress`, `success` or `failure`.
+    #[serde(deserialize_with = "lenient")]
+    pub status: String,
+}
+
+/// The `data` of `GET sys/mounts/<path>/store`: the external store behind a mount.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct StoreInfo {
+    /// The URL of a remote store.
+    #[serde(deserialize_with = "lenient")]
+    pub address: Option<String>,
+    /// The path of a file store.
+    #[serde(deserialize_with = "lenient")]
+    pub path: Option<String>,
+    /// The KV mount in the remote store.
+    #[serde(deserialize_with = "lenient")]
+    pub mount: Option<String>,
+    /// The namespace in the remote store.
+    #[serde(deserialize_with = "lenient")]
+    pub namespace: Option<String>,
+    /// The version of that KV engine.
+    #[serde(deserialize_with = "lenient")]
+    pub version: Option<u64>,
+    /// How the server logs in.
+    #[serde(deserialize_with = "lenient")]
+    pub auth: Option<StoreAuth>,
+    /// Whether the store is reachable.
+    #[serde(deserialize_with = "lenient")]
+    pub state: Option<StoreState>,
+}
+
+/// How the server logs in to an external store.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct StoreAuth {
+    /// The auth method.
+    #[serde(deserialize_with = "lenient")]
+    pub method: Option<String>,
+    /// The mount of the auth method.
+    #[serde(deserialize_with = "lenient")]
+    pub mount: Option<String>,
+    /// The AppRole role ID.
+    #[serde(deserialize_with = "lenient")]
+    pub role_id: Option<String>,
+}
+
+/// The health of an external store.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct StoreState {
+    /// Whether the store responds.
+    #[serde(deserialize_with = "lenient")]
+    pub ready: bool,
+    /// The error, if it does not.
+    #[serde(deserialize_with = "lenient")]
+    pub error: Option<String>,
+    /// When the error began, in RFC 3339.
+    #[serde(deserialize_with = "lenient")]
+    pub since: Option<String>,
+    /// When the server's token for the store expires, in RFC 3339.
+    #[serde(deserialize_with = "lenient")]
+    pub session_ends: Option<String>,
 }

@@ -22,6 +22,9 @@ pub struct TokenInfo {
     /// The remaining uses; 0 is unlimited.
     #[serde(deserialize_with = "lenient")]
     pub num_uses: Option<i64>,
+    /// The names of its policies.
+    #[serde(deserialize_with = "lenient")]
+    pub policies: Option<Vec<String>>,
 }
 
 impl TokenInfo {

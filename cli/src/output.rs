@@ -321,6 +321,11 @@ pub(crate) fn cell(value: &Value) -> String {
     }
 }
 
+/// Formats an optional string as [`cell`] does.
+pub(crate) fn text_cell(text: Option<&str>) -> String {
+    text.map_or_else(|| cell(&Value::Null), printable)
+}
+
 /// `text` as one word of a shell.
 pub(crate) fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,%+@=".contains(c);

@@ -3,7 +3,11 @@
 //! `current` is what readers get, `previous` follows it, `next` and others are set by people. A pointer moves only if it
 //! still points where the mover believes: of two who move it at the same time, one is refused.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
+use keyward_api::decode;
+use keyward_api::kv::Aliases;
 use keyward_sdk::{Client, Refusal};
 use serde_json::{Value, json};
 
@@ -72,7 +76,7 @@ fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
     let (path, name) = paths(&client, &arguments.name)?;
     let body = fetch(&client, &path)?;
     let alias = arguments.alias.as_str();
-    let Some(version) = aliases(&body)[alias].as_u64() else {
+    let Some(version) = aliases(&body).remove(alias) else {
         return Err(CliError::Absent(
             format!("`{name}` has no alias `{alias}`"),
             Some(format!("those there are: `keyward alias list {name}`")),
@@ -89,16 +93,11 @@ fn list(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let (path, _) = paths(&client, name)?;
     let body = fetch(&client, &path)?;
-    let mut pairs: Vec<(&String, u64)> = aliases(&body)
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter_map(|(alias, version)| Some((alias, version.as_u64()?)))
-        .collect();
+    let mut pairs: Vec<_> = aliases(&body).into_iter().collect();
     // Those of the system first, in the order of their life.
     let rank = |alias: &str| ["next", "current", "previous"].iter().position(|known| *known == alias).unwrap_or(3);
     pairs.sort_by(|(a, _), (b, _)| rank(a).cmp(&rank(b)).then(a.cmp(b)));
-    let rows: Vec<_> = pairs.iter().map(|(alias, version)| vec![(*alias).clone(), version.to_string()]).collect();
+    let rows: Vec<_> = pairs.iter().map(|(alias, version)| vec![alias.clone(), version.to_string()]).collect();
     session.output.rows(unwrapped(&body), &["Alias", "Version"], &rows)
 }
 
@@ -109,7 +108,7 @@ fn set(session: &mut Session, arguments: &Set) -> Result<(), CliError> {
     let expected = match arguments.from {
         Some(From::Nothing) => None,
         Some(From::Version(version)) => Some(version),
-        None => aliases(&fetch(&client, &path)?)[alias].as_u64(),
+        None => aliases(&fetch(&client, &path)?).remove(alias),
     };
     let body = json!({"alias": alias, "version": arguments.version, "expected_previous_version": expected});
     let answer = client.post(&path, &body).map_err(|error| explain_race(error.into(), &name, alias, expected))?;
@@ -136,8 +135,9 @@ fn unwrapped(body: &Value) -> &Value {
     if body["data"].is_object() { &body["data"] } else { body }
 }
 
-fn aliases(body: &Value) -> &Value {
-    &unwrapped(body)["aliases"]
+fn aliases(body: &Value) -> BTreeMap<String, u64> {
+    let Aliases { aliases } = decode(unwrapped(body));
+    aliases.into_iter().filter_map(|(alias, version)| Some((alias, version?))).collect()
 }
 
 fn explain_race(error: CliError, name: &str, alias: &str, expected: Option<u64>) -> CliError {

@@ -1,6 +1,8 @@
 //! `auth`: the methods by which callers log in.
 
 use clap::{Args, Subcommand};
+use keyward_api::decode;
+use keyward_api::mounts::{MountEntry, MountTable};
 use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
@@ -8,7 +10,7 @@ use super::login::method::{canonical, offered};
 use super::{Session, mount};
 use crate::error::CliError;
 use crate::input;
-use crate::output::{cell, duration};
+use crate::output::text_cell;
 
 /// What to do with login methods.
 #[derive(Subcommand, Debug)]
@@ -224,18 +226,17 @@ fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
         return Ok(());
     }
     let methods = &body["data"];
-    let time = |value: &Value| value.as_u64().filter(|time| *time > 0).map_or_else(|| "system".to_owned(), duration);
-    let row = |(path, method): (&String, &Value)| {
-        let mut row =
-            vec![path.clone(), cell(&method["type"]), cell(&method["accessor"]), cell(&method["description"])];
+    let row = |(path, method): &(String, MountEntry)| {
+        let mut row = vec![path.clone()];
+        row.extend([&method.kind, &method.accessor, &method.description].map(|text| text_cell(text.as_deref())));
         if arguments.detailed {
-            let config = &method["config"];
-            row.extend([time(&config["default_lease_ttl"]), time(&config["max_lease_ttl"])]);
-            row.extend([cell(&config["token_type"]), cell(&method["uuid"])]);
+            let config = &method.config;
+            row.extend([config.default_lease_ttl, config.max_lease_ttl].map(mount::ttl_cell));
+            row.extend([&config.token_type, &method.uuid].map(|text| text_cell(text.as_deref())));
         }
         row
     };
-    let rows: Vec<_> = methods.as_object().into_iter().flatten().map(row).collect();
+    let rows: Vec<_> = decode::<MountTable>(methods).0.iter().map(row).collect();
     let headers = ["Path", "Type", "Accessor", "Description", "Default TTL", "Max TTL", "Token Type", "UUID"];
     session.output.rows(methods, &headers[..if arguments.detailed { 8 } else { 4 }], &rows)
 }
@@ -279,8 +280,8 @@ fn help(session: &mut Session, method: Option<&str>) -> Result<(), CliError> {
 
 /// The method that is mounted at `path`.
 fn kind(client: &Client, path: &str) -> Result<Option<String>, CliError> {
-    let body = client.get("sys/auth", &[])?.map_or(Value::Null, |answer| answer.body);
-    Ok(body["data"][format!("{path}/")]["type"].as_str().map(str::to_owned))
+    let methods = client.get("sys/auth", &[])?.and_then(|response| response.data::<MountTable>()).unwrap_or_default();
+    Ok(methods.get(&format!("{path}/")).and_then(|method| method.kind.clone()))
 }
 
 fn put(members: &mut Map<String, Value>, name: &str, value: Option<&str>) {

@@ -8,8 +8,11 @@ mod browser;
 
 mod refused;
 
+use keyward_api::token::TokenInfo;
+use keyward_api::{Envelope, decode};
 use keyward_model::Secret;
 use keyward_model::text::pasted;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::Session;
@@ -50,13 +53,14 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         token if token == "token" => by_token(session, &arguments.words)?,
         method => by_method(session, method, arguments)?,
     };
-    if let Some(token) = answer["wrap_info"]["token"].as_str().filter(|_| arguments.token_only) {
-        return session.output.text(&format!("{token}\n"));
+    let envelope: Envelope<IgnoredAny> = decode(&answer);
+    if let Some(token) = envelope.wrap_info.and_then(|wrap| wrap.token).filter(|_| arguments.token_only) {
+        return session.output.text(&format!("{}\n", token.expose()));
     }
     if session.output.wrapped(&answer)? {
         return Ok(());
     }
-    let Some(token) = answer["auth"]["client_token"].as_str().map(str::to_owned).map(Secret::new) else {
+    let Some(token) = envelope.auth.and_then(|auth| auth.client_token).map(|token| token.0) else {
         return Err(CliError::Unexpected("the answer holds no token".into()));
     };
     if arguments.token_only {
@@ -103,7 +107,7 @@ fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> 
         .map_err(|error| dead(error.into()))?
         .map_or(Value::Null, |answer| answer.body);
     let data = &body["data"];
-    if data["policies"].is_null() {
+    if decode::<TokenInfo>(data).policies.is_none() {
         return Err(CliError::Unexpected("the server knows nothing about the token".into()));
     }
     let mut answer = body.clone();

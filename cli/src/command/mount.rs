@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use keyward_api::mounts::{MountEntry, MountTable, Remount};
 use keyward_sdk::time::pause;
 use keyward_sdk::{Client, Error};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Session;
 use crate::error::CliError;
 use crate::input;
-use crate::output::cell;
+use crate::output::{duration, text_cell};
 
 /// How often to ask whether a move is done, and the pause in between: half a minute in all.
 const LOOKS_MAX: usize = 120;
@@ -35,17 +36,16 @@ pub(super) fn agree(session: &Session, client: &Client, table: &str, path: &str,
 /// allowed to see it.
 fn found(client: &Client, table: &str, path: &str) -> Result<Option<String>, CliError> {
     let name = format!("{path}/");
-    let body = match client.get(table, &[]) {
-        Ok(Some(answer)) => answer.body,
+    let mounts: MountTable = match client.get(table, &[]) {
+        Ok(Some(response)) => response.data().unwrap_or_default(),
         Ok(None) | Err(Error::Refused(_)) => return Ok(Some(name)),
         Err(error) => return Err(error.into()),
     };
-    let words = |mount: &Value| {
-        let version = mount["options"]["version"].as_str();
-        let version = version.map_or_else(String::new, |version| format!(", version {version}"));
-        format!("{name} ({}{version})", cell(&mount["type"]))
+    let words = |mount: &MountEntry| {
+        let version = mount.version().map_or_else(String::new, |version| format!(", version {version}"));
+        format!("{name} ({}{version})", text_cell(mount.kind.as_deref()))
     };
-    Ok(body["data"].get(&name).map(words))
+    Ok(mounts.get(&name).map(words))
 }
 
 /// Moves a mount. OpenBao and Vault answer before they have done it, so the end is waited for.
@@ -53,19 +53,19 @@ fn found(client: &Client, table: &str, path: &str) -> Result<Option<String>, Cli
 /// # Errors
 /// Refused, or the server could not do it.
 pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &str) -> Result<(), CliError> {
-    let answer = client.post("sys/remount", &json!({"from": from, "to": to}))?.body;
-    let id = answer["data"]["migration_id"].as_str().unwrap_or_default();
+    let answer = client.post("sys/remount", &json!({"from": from, "to": to}))?;
+    let id = answer.data::<Remount>().unwrap_or_default().migration_id;
     let status = format!("sys/remount/status/{id}");
     for _ in 0..LOOKS_MAX {
-        let body = match client.get(&status, &[]) {
-            Ok(Some(answer)) => answer.body,
+        let remount: Remount = match client.get(&status, &[]) {
+            Ok(Some(response)) => response.data().unwrap_or_default(),
             // Whoever may move a mount need not be allowed to see how that goes.
             Ok(None) | Err(Error::Refused(_)) => break,
             Err(error) => return Err(error.into()),
         };
-        match body["data"]["migration_info"]["status"].as_str() {
-            Some("success") => return session.output.say(&format!("moved {from}/ to {to}/")),
-            Some("failure") => {
+        match remount.migration_info.status.as_str() {
+            "success" => return session.output.say(&format!("moved {from}/ to {to}/")),
+            "failure" => {
                 let hint = "the server's log has the reason".to_owned();
                 return Err(CliError::Absent(format!("the server could not move {from}/ to {to}/"), Some(hint)));
             }
@@ -73,4 +73,9 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
         }
     }
     session.output.say(&format!("the server moves {from}/ to {to}/; whether it is done: keyward read {status}"))
+}
+
+/// Formats a TTL of a mount; 0 is the system default.
+pub(super) fn ttl_cell(seconds: u64) -> String {
+    if seconds == 0 { "system".to_owned() } else { duration(seconds) }
 }

@@ -1,5 +1,6 @@
 //! `path-help`: what a server says about its own paths.
 
+use keyward_api::help::PathHelp;
 use keyward_sdk::{Error, Refusal};
 
 use super::{Session, trim};
@@ -25,7 +26,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         other => other?,
     };
     // A server that does not know the question answers what is at the path, and nobody asked for that.
-    let Some((body, help)) = answer.as_ref().and_then(|answer| Some((&answer.body, answer.body["help"].as_str()?)))
+    let Some((body, help)) = answer.as_ref().and_then(|answer| Some((&answer.body, answer.decode::<PathHelp>().help?)))
     else {
         return Err(CliError::Absent(
             format!("this server says nothing about `{path}`"),

@@ -1,6 +1,7 @@
 //! `policy`: the texts that say what a token may do.
 
 use clap::{Args, Subcommand};
+use keyward_api::policies::AclPolicy;
 use keyward_sdk::Method;
 use serde_json::{Value, json};
 
@@ -82,9 +83,9 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             if session.output.wrapped(&answer.body)? {
                 return Ok(());
             }
-            let policy = &answer.body["data"]["policy"];
+            let policy = answer.data::<AclPolicy>().and_then(|data| data.policy);
             if session.output.format() == crate::output::Format::Table && session.output.field().is_none() {
-                let text = policy.as_str().unwrap_or_default();
+                let text = policy.as_deref().unwrap_or_default();
                 let end = if text.ends_with('\n') { "" } else { "\n" };
                 return session.output.text(&format!("{text}{end}"));
             }

@@ -3,14 +3,15 @@
 mod store;
 
 use clap::{Args, Subcommand};
+use keyward_api::decode;
+use keyward_api::mounts::{MountEntry, MountTable};
 use keyward_sdk::{Client, Method};
 use serde_json::{Map, Value, json};
 
 use super::{Session, mount, trim};
 use crate::error::CliError;
 use crate::input;
-use crate::output::cell;
-use crate::output::quoted;
+use crate::output::{cell, quoted, text_cell};
 
 /// Members of a JSON object.
 type Members = Map<String, Value>;
@@ -180,23 +181,17 @@ fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), 
         return Ok(());
     }
     let mounts = &body["data"];
-    let seconds = |config: &Value, name: &str| match config[name].as_u64() {
-        None | Some(0) => "system".to_owned(),
-        Some(seconds) => crate::output::duration(seconds),
-    };
-    let rows: Vec<_> = mounts
-        .as_object()
+    let rows: Vec<_> = decode::<MountTable>(mounts)
+        .0
         .into_iter()
-        .flatten()
-        .map(|(path, mount)| {
-            let mut row = vec![path.clone(), kind(mount), cell(&mount["accessor"])];
+        .map(|(path, entry)| {
+            let mut row = vec![path, kind(&entry), text_cell(entry.accessor.as_deref())];
             if arguments.detailed {
-                row.push(seconds(&mount["config"], "default_lease_ttl"));
-                row.push(seconds(&mount["config"], "max_lease_ttl"));
-                row.push(cell(&mount["options"]));
-                row.push(cell(&mount["uuid"]));
+                row.extend([entry.config.default_lease_ttl, entry.config.max_lease_ttl].map(mount::ttl_cell));
+                row.push(cell(&json!(entry.options)));
+                row.push(text_cell(entry.uuid.as_deref()));
             }
-            row.push(cell(&mount["description"]));
+            row.push(text_cell(entry.description.as_deref()));
             row
         })
         .collect();
@@ -209,9 +204,9 @@ fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), 
 }
 
 /// The type of a mount, and who keeps its secrets, if that is another store.
-fn kind(mount: &Value) -> String {
-    let kind = cell(&mount["type"]);
-    mount["provider"].as_str().map_or_else(|| kind.clone(), |provider| format!("{kind} ({provider})"))
+fn kind(mount: &MountEntry) -> String {
+    let kind = text_cell(mount.kind.as_deref());
+    mount.provider.as_deref().map_or_else(|| kind.clone(), |provider| format!("{kind} ({provider})"))
 }
 
 impl Settings {

@@ -3,7 +3,9 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::{Args, Subcommand, ValueEnum};
+use keyward_api::Envelope;
 use keyward_sdk::Error;
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use super::{Session, trim};
@@ -193,7 +195,7 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     };
     session.output.warnings(&answer.body);
     // The only warning is that there is no such token.
-    if answer.body["warnings"].as_array().is_some_and(|warnings| !warnings.is_empty()) {
+    if answer.decode::<Envelope<IgnoredAny>>().warnings.is_some_and(|warnings| !warnings.is_empty()) {
         return Ok(());
     }
     session.output.say("revoked the token (if it was there)")

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
+use keyward_api::decode;
+use keyward_api::events::EventDetails;
 use keyward_model::text::printable;
 use keyward_sdk::Event;
 use keyward_sdk::time::pause;
@@ -11,7 +13,7 @@ use serde_json::{Value, json};
 use super::secret;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::{Format, cell};
+use crate::output::Format;
 
 /// Pause before a server that is not there is tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -85,20 +87,23 @@ fn show(session: &mut Session, change: &Value) -> Result<(), CliError> {
 
 /// A change on one line: when, what, which secret, and what of it.
 fn line(change: &Value) -> String {
-    let text = |name: &str| change[name].as_str().map(printable);
-    if change["type"] == "resync" {
+    let change: EventDetails = decode(change);
+    let text = |text: &Option<String>| text.as_deref().map(printable);
+    if change.kind == "resync" {
         return "changes may have been missed: read anew what you keep\n".to_owned();
     }
-    let time = text("time").unwrap_or_default();
+    let time = printable(&change.time);
     let time = time.split('.').next().unwrap_or_default();
-    let secret = change["uri"].as_str().map(secret::known).or_else(|| text("resource_ref"));
-    let of = [("version", "version "), ("alias", "alias "), ("grant_id", ""), ("policy_version", "")];
-    let of = of
-        .iter()
-        .filter(|(name, _)| !change[*name].is_null())
-        .map(|(name, word)| format!("{word}{}", cell(&change[*name])));
-    let parts = secret.into_iter().chain(of).collect::<Vec<_>>().join("  ");
-    format!("{time}Z  {:18}{parts}\n", text("type").unwrap_or_default())
+    let secret = change.uri.as_deref().map(secret::known).or_else(|| text(&change.resource_ref));
+    let details = [
+        secret,
+        change.version.map(|version| format!("version {version}")),
+        text(&change.alias).map(|alias| format!("alias {alias}")),
+        text(&change.grant_id),
+        text(&change.policy_version),
+    ];
+    let parts = details.into_iter().flatten().collect::<Vec<_>>().join("  ");
+    format!("{time}Z  {:18}{parts}\n", printable(&change.kind))
 }
 
 #[cfg(test)]

@@ -154,4 +154,3 @@ const WRITES: Endpoint = Endpoint {
 fn role_in(path: &str) -> Option<&str> {
     path.strip_prefix("role/")?.split('/').next()
 }
-

@@ -349,7 +349,6 @@ impl From<FieldError> for Refusal {
     }
 }
 
-
 impl From<KvError> for Refusal {
     fn from(error: KvError) -> Self {
         match error {

@@ -102,4 +102,3 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
         .await?;
     Ok(last)
 }
-

@@ -1,8 +1,9 @@
 //! `authz explain`: a decision in words. Each line names what decided, or what would.
 
 use clap::Args;
+use keyward_api::policies::{AclExplanation, AclMatch, Explanation};
 use keyward_model::text::printable;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::secret;
 use crate::command::Session;
@@ -50,67 +51,69 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
         }
         body
     };
-    let answer = session.client()?.plain().post("policies/explain", &body)?.body;
+    let answer = session.client()?.plain().post("policies/explain", &body)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        return session.output.document(&answer);
+        return session.output.document(&answer.body);
     }
-    session.output.text(&(lines(&answer).join("\n  ") + "\n"))
+    session.output.text(&(lines(&answer.decode()).join("\n  ") + "\n"))
 }
 
 /// The answer in words: what was decided, then why, a line each.
-fn lines(answer: &Value) -> Vec<String> {
-    let text = |name: &str| printable(answer[name].as_str().unwrap_or_default());
-    if answer["action"] == "login" {
-        return vec![format!("denied: {} may not log in at {}", text("subject"), text("mount")), text("hint")];
+fn lines(answer: &Explanation) -> Vec<String> {
+    let (subject, hint) = (printable(&answer.subject), answer.hint.as_deref().map(printable));
+    if answer.action == "login" {
+        return vec![
+            format!("denied: {subject} may not log in at {}", printable(&answer.mount)),
+            hint.unwrap_or_default(),
+        ];
     }
-    let is_allowed = answer["decision"] == "allow";
-    let (subject, action) = (text("subject"), text("action").replace('_', " "));
-    let uri = answer["uri"].as_str().or(answer["resource"].as_str());
+    let is_allowed = answer.decision == "allow";
+    let action = printable(&answer.action).replace('_', " ");
+    let uri = answer.uri.as_deref().or(answer.resource.as_deref());
     let uri = uri.map_or_else(|| "the secret".to_owned(), secret::known);
     let (verdict, may) = if is_allowed { ("allowed", "may") } else { ("denied", "may not") };
     let mut lines = vec![format!("{verdict}: {subject} {may} {action} {uri}")];
-    for rule in list(&answer["determining"]) {
-        let effect = if rule["effect"] == "forbid" { "forbids" } else { "permits" };
-        lines.push(format!("rule `{}` {effect} it", printable(rule["id"].as_str().unwrap_or_default())));
+    for rule in &answer.determining {
+        let effect = if rule.effect == "forbid" { "forbids" } else { "permits" };
+        lines.push(format!("rule `{}` {effect} it", printable(&rule.id)));
     }
-    let is_forbidden = list(&answer["determining"]).any(|rule| rule["effect"] == "forbid");
-    lines.extend(
-        answer["other_route"].as_str().map(printable).or_else(|| acl(&answer["acl"], is_allowed, is_forbidden)),
-    );
-    lines.extend(skipped(&answer["acl"]));
-    for rule in list(&answer["near_misses"]) {
-        let wants: Vec<_> = list(&rule["wants"]).filter_map(Value::as_str).map(printable).collect();
-        let wants = if wants.is_empty() { "other circumstances".to_owned() } else { wants.join(" and ") };
-        lines.push(format!("nearly: rule `{}` wants {wants}", printable(rule["id"].as_str().unwrap_or_default())));
+    let is_forbidden = answer.determining.iter().any(|rule| rule.effect == "forbid");
+    lines.extend(answer.other_route.as_deref().map(printable).or_else(|| acl(&answer.acl, is_allowed, is_forbidden)));
+    lines.extend(skipped(&answer.acl));
+    for rule in &answer.near_misses {
+        let wants =
+            if rule.wants.is_empty() { "other circumstances".to_owned() } else { printable(&rule.wants.join(" and ")) };
+        lines.push(format!("nearly: rule `{}` wants {wants}", printable(&rule.id)));
     }
     if !is_allowed {
-        lines.extend(answer["needs"].as_str().map(|rule| format!("it would need: {}", printable(rule))));
-        lines.extend(answer["hint"].as_str().filter(|_| lines.len() == 1).map(printable));
+        lines.extend(answer.needs.as_deref().map(|rule| format!("it would need: {}", printable(rule))));
+        lines.extend(hint.filter(|_| lines.len() == 1));
     }
     lines
 }
 
 /// What the ACL policies say.
-fn acl(acl: &Value, is_allowed: bool, is_forbidden: bool) -> Option<String> {
-    let path = printable(acl["path"].as_str()?);
-    let name = |policy: &Value| format!("`{}`", printable(policy["name"].as_str().unwrap_or_default()));
+fn acl(acl: &AclExplanation, is_allowed: bool, is_forbidden: bool) -> Option<String> {
+    let path = printable(acl.path.as_deref()?);
+    let name = |policy: &AclMatch| format!("`{}`", printable(&policy.name));
     // The rule of an overruled policy decides nothing: another policy has one for a narrower path.
-    let counts = |policy: &&Value| match policy["effect"].as_str() {
+    let counts = |policy: &&AclMatch| match policy.effect.as_deref() {
         None => true,
         Some("overruled") => false,
         Some(effect) => !is_allowed || effect == "permit",
     };
     let (with, without): (Vec<_>, Vec<_>) =
-        list(&acl["policies"]).filter(counts).partition(|policy| policy["rule"].is_string());
+        acl.policies.iter().filter(counts).partition(|policy| policy.rule.is_some());
     let rules: Vec<_> = with
         .iter()
         .map(|policy| {
-            format!("{} by its rule for {}", name(policy), printable(policy["rule"].as_str().unwrap_or_default()))
+            format!("{} by its rule for {}", name(policy), printable(policy.rule.as_deref().unwrap_or_default()))
         })
         .collect();
     if is_allowed {
         // Root has no rules.
-        let root = without.iter().filter(|policy| policy["effect"] == "permit").map(|policy| name(policy));
+        let root =
+            without.iter().filter(|policy| policy.effect.as_deref() == Some("permit")).map(|policy| name(policy));
         let rules: Vec<_> = root.chain(rules).collect();
         return (!rules.is_empty()).then(|| format!("ACL policy {} permits it", rules.join(", ")));
     }
@@ -118,10 +121,10 @@ fn acl(acl: &Value, is_allowed: bool, is_forbidden: bool) -> Option<String> {
         return None;
     }
     if !rules.is_empty() {
-        let capability = printable(acl["capability"].as_str().unwrap_or_default());
+        let capability = printable(&acl.capability);
         return Some(format!("no ACL policy permits it: `{capability}` is not given by {}", rules.join(", ")));
     }
-    if without.iter().any(|policy| policy["skipped"].is_array()) {
+    if without.iter().any(|policy| policy.skipped.is_some()) {
         return Some(format!("no ACL policy permits it: no rule applies to {path}"));
     }
     let names: Vec<_> = without.iter().map(|policy| name(policy)).collect();
@@ -135,27 +138,22 @@ fn acl(acl: &Value, is_allowed: bool, is_forbidden: bool) -> Option<String> {
 }
 
 /// One line for each templated rule that was skipped.
-fn skipped(acl: &Value) -> impl Iterator<Item = String> {
-    let text = |value: &Value| printable(value.as_str().unwrap_or_default());
-    list(&acl["policies"]).flat_map(move |policy| {
-        list(&policy["skipped"]).map(move |rule| {
-            format!(
-                "skipped: the rule of `{}` for {}: {}",
-                text(&policy["name"]),
-                text(&rule["rule"]),
-                text(&rule["reason"])
-            )
+fn skipped(acl: &AclExplanation) -> impl Iterator<Item = String> {
+    acl.policies.iter().flat_map(|policy| {
+        policy.skipped.iter().flatten().map(move |rule| {
+            let name = printable(&policy.name);
+            format!("skipped: the rule of `{name}` for {}: {}", printable(&rule.rule), printable(&rule.reason))
         })
     })
-}
-
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn lines(body: &serde_json::Value) -> Vec<String> {
+        super::lines(&keyward_api::decode(body))
+    }
 
     #[test]
     fn a_decision_in_words() {

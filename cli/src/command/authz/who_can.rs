@@ -1,6 +1,8 @@
 //! `authz who-can`: everybody who may use a secret, by what, and with how many tokens at the moment.
 
 use clap::Args;
+use keyward_api::decode;
+use keyward_api::policies::{PermittedSubject, WhoCanPage};
 use keyward_model::text::printable;
 use serde_json::{Value, json};
 
@@ -35,9 +37,9 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     }
     let mut who: Vec<Value> = Vec::new();
     loop {
-        let answer = client.post("policies/who-can", &body)?.body;
-        who.extend(answer["who"].as_array().into_iter().flatten().cloned());
-        match answer["next"].as_str() {
+        let page: WhoCanPage = client.post("policies/who-can", &body)?.decode();
+        who.extend(page.who);
+        match page.next.as_deref() {
             Some(next) if body["after"] != next => body["after"] = next.into(),
             _ => break,
         }
@@ -53,18 +55,18 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
 
 /// Who, by what, and their tokens.
 fn table(who: &[Value]) -> String {
-    let text = |of: &Value, name: &str| of[name].as_str().map(printable);
     let rows: Vec<[String; 3]> = who
         .iter()
+        .map(decode::<PermittedSubject>)
         .map(|one| {
-            let by = text(one, "by").unwrap_or_default();
-            let by = text(one, "rule").map_or_else(|| by.clone(), |rule| format!("{by}: {rule}"));
-            let tokens = match one["tokens"].as_u64() {
+            let by = printable(&one.by);
+            let by = one.rule.map_or_else(|| by.clone(), |rule| format!("{by}: {}", printable(&rule)));
+            let tokens = match one.tokens {
                 Some(1) => "1 token".to_owned(),
                 Some(count) => format!("{count} tokens"),
                 None => String::new(),
             };
-            [text(one, "subject").unwrap_or_default(), by, tokens]
+            [printable(&one.subject), by, tokens]
         })
         .collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();

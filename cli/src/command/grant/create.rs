@@ -5,6 +5,8 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use keyward_api::Hidden;
+use keyward_api::grants::{Grant, GrantBatch};
 use keyward_model::text::printable;
 use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{DpopSigner, Refusal};
@@ -14,7 +16,7 @@ use super::kept::{Folder, Kept};
 use super::{Purpose, now, seconds, secret, words};
 use crate::command::Session;
 use crate::error::{CliError, server_hints};
-use crate::output::{Format, Sink, duration};
+use crate::output::{Format, Sink, cell, duration, text_cell};
 
 /// What to ask for.
 #[derive(Args, Debug)]
@@ -99,27 +101,20 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     let answer = if let [uri] = uris.as_slice() {
         body.insert("uri".into(), uri.to_string().into());
         body.insert("action".into(), arguments.action.as_str().into());
-        client
-            .post("grants", &Value::Object(body))
-            .map_err(|error| refused(error.into(), &uris, &arguments.action))?
-            .body
+        client.post("grants", &Value::Object(body)).map_err(|error| refused(error.into(), &uris, &arguments.action))?
     } else {
         let item = |uri: &SecretUri| json!({"uri": uri.to_string(), "action": arguments.action, "required": true});
         body.insert("items".into(), uris.iter().map(item).collect());
         client
             .post("grants/batch", &Value::Object(body))
             .map_err(|error| refused(error.into(), &uris, &arguments.action))?
-            .body
     };
-    let grants: Vec<Value> = match &answer["grants"] {
-        Value::Array(grants) => grants.clone(),
-        _ => vec![answer.clone()],
-    };
+    let grants = answer.decode::<GrantBatch>().grants.unwrap_or_else(|| vec![answer.decode()]);
     let keep = |grant| keep(grant, client.base().as_str(), arguments.ttl, asked, sender.as_deref());
     let kept = grants.iter().filter_map(keep).collect();
     handles.keep(session, kept)?;
-    show(session, &handles, answer, &grants)?;
-    if let (Some(Uses::AtMost(wanted)), Some(given)) = (arguments.uses, grants[0]["max_uses"].as_u64())
+    show(session, &handles, answer.body, &grants)?;
+    if let (Some(Uses::AtMost(wanted)), Some(given)) = (arguments.uses, grants.first().and_then(|grant| grant.max_uses))
         && given < wanted
     {
         session.output.hint(&format!("note: the server gives {given} of the {wanted} uses that you asked for"));
@@ -129,24 +124,23 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
 
 /// What is kept of a grant that the server gave.
 pub(super) fn keep(
-    grant: &Value,
+    grant: &Grant,
     address: &str,
     ttl_s: Option<u64>,
     asked: Timestamp,
     sender: Option<&DpopSigner>,
 ) -> Option<Kept> {
-    let text = |name: &str| grant[name].as_str().map(str::to_owned);
-    let ttl = grant["ttl_seconds"].as_u64().and_then(|seconds| i64::try_from(seconds).ok())?;
+    let ttl = grant.ttl_seconds.and_then(|seconds| i64::try_from(seconds).ok())?;
     Some(Kept {
         address: address.to_owned(),
-        uri: text("uri")?,
-        action: text("action")?,
-        purpose: text("purpose"),
-        grant_id: text("grant_id")?,
-        handle: Secret::new(text("handle")?),
+        uri: grant.uri.clone()?,
+        action: grant.action.clone()?,
+        purpose: grant.purpose.clone(),
+        grant_id: grant.grant_id.clone()?,
+        handle: grant.handle.clone()?.0,
         key: sender.map(|sender| Secret::new(STANDARD.encode(sender.key().to_bytes().expose()))),
-        max_uses: grant["max_uses"].as_u64(),
-        left: grant["uses_remaining"].as_u64(),
+        max_uses: grant.max_uses,
+        left: grant.uses_remaining,
         ttl_s,
         ends: asked.plus_seconds(ttl),
     })
@@ -203,37 +197,42 @@ impl Handles {
 }
 
 /// Shows the grants of an answer.
-pub(super) fn show(session: &mut Session, handles: &Handles, answer: Value, grants: &[Value]) -> Result<(), CliError> {
+pub(super) fn show(session: &mut Session, handles: &Handles, answer: Value, grants: &[Grant]) -> Result<(), CliError> {
     let [grant] = grants else { return show_several(session, handles, answer, grants) };
     let mut facts = facts(grant);
-    let ttl = grant["ttl_seconds"].as_u64().unwrap_or_default();
-    facts.push(("ends", format!("{}, in {}", words::moment(&grant["expires_at"]), duration(ttl))));
+    let ttl = grant.ttl_seconds.unwrap_or_default();
+    facts.push(("ends", format!("{}, in {}", words::moment(grant.expires_at.as_deref()), duration(ttl))));
     if handles.shown
-        && let Some(handle) = grant["handle"].as_str()
+        && let Some(handle) = &grant.handle
     {
-        facts.push(("handle", handle.to_owned()));
+        facts.push(("handle", handle.expose().to_owned()));
     }
     session.output.facts(&without_handles(handles, answer), &facts)?;
-    if is_for_people(session) && grant["action"] == "read" {
-        let name = secret::known(grant["uri"].as_str().unwrap_or_default());
+    if is_for_people(session) && grant.action.as_deref() == Some("read") {
+        let name = secret::known(grant.uri.as_deref().unwrap_or_default());
         session.output.hint(&format!("use it: `keyward grant read {name}`"));
     }
     Ok(())
 }
 
-fn show_several(session: &mut Session, handles: &Handles, answer: Value, grants: &[Value]) -> Result<(), CliError> {
+fn show_several(session: &mut Session, handles: &Handles, answer: Value, grants: &[Grant]) -> Result<(), CliError> {
     if let Some(field) = session.output.field().filter(|field| answer.get(field).is_none()).map(str::to_owned) {
-        let values: Vec<String> = grants.iter().map(|grant| crate::output::cell(&grant[&field])).collect();
+        // `-field` may name any member that the server sent.
+        let values: Vec<_> =
+            answer["grants"].as_array().into_iter().flatten().map(|grant| cell(&grant[&field])).collect();
         return session.output.text(&(values.join("\n") + "\n"));
     }
     let mut headers = vec!["Grant", "Secret", "Uses", "Ends"];
     headers.extend(handles.shown.then_some("Handle"));
-    let row = |grant: &Value| {
-        let text = |name: &str| crate::output::cell(&grant[name]);
-        let name = secret::known(grant["uri"].as_str().unwrap_or_default());
-        let mut row =
-            vec![text("grant_id"), name, words::uses(grant["max_uses"].as_u64()), words::moment(&grant["expires_at"])];
-        row.extend(handles.shown.then(|| text("handle")));
+    let row = |grant: &Grant| {
+        let name = secret::known(grant.uri.as_deref().unwrap_or_default());
+        let mut row = vec![
+            text_cell(grant.grant_id.as_deref()),
+            name,
+            words::uses(grant.max_uses),
+            words::moment(grant.expires_at.as_deref()),
+        ];
+        row.extend(handles.shown.then(|| text_cell(grant.handle.as_ref().map(Hidden::expose))));
         row
     };
     let rows: Vec<_> = grants.iter().map(row).collect();
@@ -245,16 +244,16 @@ fn show_several(session: &mut Session, handles: &Handles, answer: Value, grants:
 }
 
 /// What a grant is, apart from its end.
-pub(super) fn facts(grant: &Value) -> Vec<(&'static str, String)> {
-    let text = |name: &str| grant[name].as_str().map(printable);
+pub(super) fn facts(grant: &Grant) -> Vec<(&'static str, String)> {
+    let text = |text: &Option<String>| text.as_deref().map(printable);
     let facts = [
-        ("grant", text("grant_id")),
-        ("secret", grant["uri"].as_str().map(secret::known)),
-        ("action", text("action").filter(|action| action != "read")),
-        ("purpose", text("purpose")),
-        ("uses", Some(words::uses(grant["max_uses"].as_u64()))),
-        ("bound to", grant["cnf"]["jkt"].as_str().map(|thumbprint| format!("the key {thumbprint}"))),
-        ("bound to", grant["cnf"]["x5t#S256"].as_str().map(|thumbprint| format!("the certificate {thumbprint}"))),
+        ("grant", text(&grant.grant_id)),
+        ("secret", grant.uri.as_deref().map(secret::known)),
+        ("action", text(&grant.action).filter(|action| action != "read")),
+        ("purpose", text(&grant.purpose)),
+        ("uses", Some(words::uses(grant.max_uses))),
+        ("bound to", grant.cnf.jkt.as_ref().map(|thumbprint| format!("the key {thumbprint}"))),
+        ("bound to", grant.cnf.certificate.as_ref().map(|thumbprint| format!("the certificate {thumbprint}"))),
     ];
     facts.into_iter().filter_map(|(name, fact)| Some((name, fact?))).collect()
 }

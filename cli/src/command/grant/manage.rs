@@ -1,6 +1,8 @@
 //! `grant list`, `show`, `renew`, `revoke`: grants as the server knows them.
 
 use clap::Args;
+use keyward_api::decode;
+use keyward_api::grants::{Grant, GrantPage, Revoked};
 use keyward_model::SecretUri;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Method};
@@ -11,7 +13,6 @@ use super::kept::{Folder, Kept, newest};
 use super::{now, secret, words};
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::cell;
 
 /// Beginning of a grant's id.
 const ID: &str = "gr_";
@@ -83,13 +84,13 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     let mut headers = vec!["Grant", "Secret", "Purpose", "Uses", "Ends", "State"];
     headers.extend(arguments.all.then_some("Subject"));
     let row = |grant: &Value| {
-        let text = |name: &str| if grant[name].is_null() { "-".to_owned() } else { cell(&grant[name]) };
-        let name = secret::known(grant["uri"].as_str().unwrap_or_default());
-        let (max, used) = (grant["max_uses"].as_u64(), grant["uses"].as_u64().unwrap_or_default());
-        let uses = max.map_or_else(|| words::UNLIMITED.to_owned(), |max| format!("{used} of {max}"));
-        let mut row =
-            vec![text("grant_id"), name, text("purpose"), uses, words::moment(&grant["expires_at"]), text("state")];
-        row.extend(arguments.all.then(|| text("subject")));
+        let grant: Grant = decode(grant);
+        let text = |text: &Option<String>| printable(text.as_deref().unwrap_or("-"));
+        let name = secret::known(grant.uri.as_deref().unwrap_or_default());
+        let uses = grant.max_uses.map_or_else(|| words::UNLIMITED.to_owned(), |max| format!("{} of {max}", grant.uses));
+        let expires = words::moment(grant.expires_at.as_deref());
+        let mut row = vec![text(&grant.grant_id), name, text(&grant.purpose), uses, expires, text(&grant.state)];
+        row.extend(arguments.all.then(|| text(&grant.subject)));
         row
     };
     let rows: Vec<_> = grants.iter().map(row).collect();
@@ -110,10 +111,10 @@ fn fetch(client: &Client, prefix: Option<&str>, all: bool) -> Result<Vec<Value>,
         query.extend(prefix.map(|prefix| ("prefix", prefix)));
         query.extend(all.then_some(("all", "true")));
         query.extend(after.as_deref().map(|after| ("after", after)));
-        let body = client.get("grants", &query)?.map_or(Value::Null, |answer| answer.body);
-        grants.extend(body["grants"].as_array().into_iter().flatten().cloned());
-        match body["next"].as_str() {
-            Some(next) if after.as_deref() != Some(next) => after = Some(next.to_owned()),
+        let page: GrantPage = client.get("grants", &query)?.map(|response| response.decode()).unwrap_or_default();
+        grants.extend(page.grants);
+        match page.next {
+            Some(next) if after.as_ref() != Some(&next) => after = Some(next),
             _ => return Ok(grants),
         }
     }
@@ -125,15 +126,15 @@ pub(super) fn show(session: &mut Session, which: &Which) -> Result<(), CliError>
     let id = which.id(session, &client)?;
     let answer = client.get(&format!("grants/{id}"), &[]).map_err(|error| unknown(error.into(), &id))?;
     let Some(answer) = answer else { return Err(absent(&id)) };
-    let grant = answer.body;
+    let grant: Grant = answer.decode();
     let mut facts = create::facts(&grant);
-    let left = grant["uses_remaining"].as_u64().filter(|_| grant["max_uses"].is_u64());
+    let left = grant.uses_remaining.filter(|_| grant.max_uses.is_some());
     facts.extend(left.map(|left| ("left", left.to_string())));
-    facts.push(("ends", words::moment(&grant["expires_at"])));
-    for name in ["state", "subject"] {
-        facts.extend(grant[name].as_str().map(|text| (name, printable(text))));
+    facts.push(("ends", words::moment(grant.expires_at.as_deref())));
+    for (name, text) in [("state", &grant.state), ("subject", &grant.subject)] {
+        facts.extend(text.as_deref().map(|text| (name, printable(text))));
     }
-    session.output.facts(&grant, &facts)
+    session.output.facts(&answer.body, &facts)
 }
 
 /// `grant renew`.
@@ -155,10 +156,10 @@ pub(super) fn renew(session: &mut Session, which: &Which) -> Result<(), CliError
             }
             other => unknown(other, &id),
         })?;
-    let kept = create::keep(&answer.body, client.base().as_str(), None, asked, sender.as_deref());
+    let grant: Grant = answer.decode();
+    let kept = create::keep(&grant, client.base().as_str(), None, asked, sender.as_deref());
     handles.keep(session, kept.into_iter().collect())?;
-    let grants = [answer.body.clone()];
-    create::show(session, &handles, answer.body, &grants)
+    create::show(session, &handles, answer.body, &[grant])
 }
 
 /// `grant revoke`.
@@ -187,7 +188,7 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
     if arguments.all {
         forget(session, |kept| kept.address == client.base().as_str());
     }
-    done(session, answer.body["revoked"].as_u64().unwrap_or_default())
+    done(session, answer.decode::<Revoked>().revoked)
 }
 
 impl Revoke {
@@ -231,12 +232,17 @@ impl Which {
 fn ours(client: &Client, uri: &SecretUri) -> Result<Vec<String>, CliError> {
     let text = uri.to_string();
     let grants = fetch(client, Some(&text), false)?;
-    Ok(grants.iter().filter(|grant| grant["uri"] == text.as_str()).filter_map(active).collect())
+    Ok(grants
+        .iter()
+        .map(decode::<Grant>)
+        .filter(|grant| grant.uri.as_ref() == Some(&text))
+        .filter_map(active)
+        .collect())
 }
 
-fn active(grant: &Value) -> Option<String> {
-    let is_over = matches!(grant["state"].as_str(), Some("revoked" | "expired"));
-    grant["grant_id"].as_str().filter(|_| !is_over).map(str::to_owned)
+fn active(grant: Grant) -> Option<String> {
+    let is_over = matches!(grant.state.as_deref(), Some("revoked" | "expired"));
+    grant.grant_id.filter(|_| !is_over)
 }
 
 /// Drops what can no longer be used.

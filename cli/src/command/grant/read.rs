@@ -1,6 +1,7 @@
 //! `grant read`: one use of a grant. It is sent once, and nothing else is tried in its place.
 
 use clap::Args;
+use keyward_api::grants::GrantedRead;
 use keyward_model::text::printable;
 use keyward_model::{Secret, SecretUri, Timestamp};
 use keyward_sdk::{Fault, Refusal};
@@ -58,25 +59,25 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     }
     let sender = permit.kept.as_ref().map_or(Ok(None), Kept::sender)?;
     let answer = client.proving(sender).using(&permit.handle)?.post("secrets/read", &body);
-    let answer = answer.map_err(CliError::from).and_then(|answer| match answer.body {
-        body if body["data"].is_object() => Ok(body),
+    let answer = answer.map_err(CliError::from).and_then(|answer| match answer.decode::<GrantedRead>() {
+        read if read.data.is_some() => Ok((read, answer.body)),
         _ => Err(CliError::Unexpected("it has no value".into())),
     });
-    let answer = match answer {
+    let (read, body) = match answer {
         Ok(answer) => answer,
         Err(error) => {
             remember(session, &permit, State::of(&error));
             return Err(explain(error, &uri, permit.kept.as_ref()));
         }
     };
-    let grant = &answer["grant"];
-    let left = grant["uses_remaining"].as_u64();
+    let grant = &read.grant;
+    let left = grant.uses_remaining;
     remember(session, &permit, State::Left(left));
-    let shown = show(session, &answer, &uri);
+    let shown = show(session, &read, &body, &uri);
     let ends = permit.kept.as_ref().map(|kept| kept.ends);
-    let ends = ends.or_else(|| grant["expires_at"].as_str().and_then(Timestamp::parse_rfc3339)).unwrap_or_default();
+    let ends = ends.or_else(|| grant.expires_at.as_deref().and_then(Timestamp::parse_rfc3339)).unwrap_or_default();
     let seconds = u64::try_from(ends.0.saturating_sub(now().0)).unwrap_or_default() / 1_000_000_000;
-    session.output.hint(&words::remaining(left, grant["max_uses"].as_u64(), seconds));
+    session.output.hint(&words::remaining(left, grant.max_uses, seconds));
     shown
 }
 
@@ -137,7 +138,7 @@ fn none(grants: &[Kept], uri: &SecretUri, purpose: Option<&str>, is_read: impl F
     )
 }
 
-fn show(session: &mut Session, answer: &Value, uri: &SecretUri) -> Result<(), CliError> {
+fn show(session: &mut Session, read: &GrantedRead, answer: &Value, uri: &SecretUri) -> Result<(), CliError> {
     let data = &answer["data"];
     if let Some(field) = session.output.field().map(str::to_owned) {
         if let Some(value) = data.get(&field).or_else(|| answer.get(&field)) {
@@ -151,8 +152,8 @@ fn show(session: &mut Session, answer: &Value, uri: &SecretUri) -> Result<(), Cl
         return session.output.document(answer);
     }
     session.output.document(data)?;
-    let created = answer["created"].as_str().map(|created| format!(", written {created}")).unwrap_or_default();
-    session.output.say(&format!("\nversion {} of {}{created}", answer["version"], secret::name(uri)))
+    let created = read.created.as_ref().map(|created| format!(", written {created}")).unwrap_or_default();
+    session.output.say(&format!("\nversion {} of {}{created}", read.version, secret::name(uri)))
 }
 
 /// What is known of a grant after it was tried.

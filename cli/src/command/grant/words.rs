@@ -1,12 +1,10 @@
 //! Grants in words: what they are for, how often and how long they can still be used.
 
 use keyward_model::{SecretUri, Timestamp};
-use serde_json::Value;
 
 use super::kept::Kept;
 use super::secret;
-use crate::output::quoted;
-use crate::output::{cell, duration};
+use crate::output::{duration, quoted, text_cell};
 
 /// How people write that a grant has no limit of uses.
 pub(super) const UNLIMITED: &str = "unlimited";
@@ -22,9 +20,9 @@ pub(super) fn span(seconds: u64) -> String {
 }
 
 /// A moment without fractions of a second.
-pub(super) fn moment(text: &Value) -> String {
-    let moment = text.as_str().and_then(Timestamp::parse_rfc3339);
-    moment.map_or_else(|| cell(text), |moment| Timestamp(0).plus_seconds(moment.seconds()).rfc3339())
+pub(super) fn moment(text: Option<&str>) -> String {
+    let moment = text.and_then(Timestamp::parse_rfc3339);
+    moment.map_or_else(|| text_cell(text), |moment| Timestamp(0).plus_seconds(moment.seconds()).rfc3339())
 }
 
 /// What remains after a use.
@@ -57,8 +55,6 @@ pub(super) fn again(kept: &Kept, uri: &SecretUri) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -72,6 +68,6 @@ mod tests {
         ] {
             assert_eq!(remaining(left, max, seconds), text);
         }
-        assert_eq!(moment(&json!("2026-12-22T14:10:31.750Z")), "2026-12-22T14:10:31Z");
+        assert_eq!(moment(Some("2026-12-22T14:10:31.750Z")), "2026-12-22T14:10:31Z");
     }
 }

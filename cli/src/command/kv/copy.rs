@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use keyward_api::bulk::{BulkResponse, OperationResult, SearchPage};
+use keyward_api::decode;
 use keyward_sdk::Client;
 use serde_json::{Value, json};
 
@@ -83,36 +85,36 @@ fn one(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Result
     let (from, to) = (at(&way.from)?, at(&way.to)?);
     let operation = deed.of(way, &from.to_string(), &to.to_string());
     let answer = client.post("bulk", &json!({ "operations": [operation] }))?;
-    let result = &answer.body["results"][0];
+    let raw = answer.decode::<BulkResponse>().results.into_iter().next().unwrap_or_default();
+    let result: &OperationResult = &decode(&raw);
     let (from, to) = (trim(&way.from), trim(&way.to));
-    if result["status"] != "done" {
-        let hint = match result["code"].as_str() {
+    if !result.is_done() {
+        let hint = match result.code.as_deref() {
             Some("SECRET_NOT_FOUND") => Some(format!("for a folder: keyward kv {} -r {from} {to}", deed.to_do)),
             Some("SECRET_VERSION_DELETED") => Some(format!("keyward kv undelete brings versions of {from} back")),
             _ => None,
         };
         return Err(CliError::Absent(format!("{from} was not {}: {}", deed.did, why(result)), hint));
     }
-    let already = if result["unchanged"] == true { "; it was there already" } else { "" };
+    let already = if result.unchanged { "; it was there already" } else { "" };
     if session.output.field().is_some() || session.output.format() != crate::output::Format::Table {
-        return session.output.document(result);
+        return session.output.document(&raw);
     }
     session.output.say(&format!("{} {from} to {to}{already}", deed.did))
 }
 
 /// What a request says was done with one secret.
-fn why(result: &Value) -> String {
-    let text = |name: &str| result[name].as_str().unwrap_or_default();
-    let detail = if text("detail").is_empty() { String::new() } else { format!(" ({})", text("detail")) };
-    let stage = match text("stage") {
+fn why(result: &OperationResult) -> String {
+    let detail = if result.detail.is_empty() { String::new() } else { format!(" ({})", result.detail) };
+    let stage = match result.stage.as_str() {
         "copied" => ". It is at its new place, and was not deleted at the old one",
         "copied_in_part" => ". Some of its versions are at the new place",
         _ => "",
     };
-    if text("code") == "CAS_MISMATCH" {
+    if result.code.as_deref() == Some("CAS_MISMATCH") {
         return format!("there is something else at the new place; -overwrite writes a new version{stage}");
     }
-    format!("{}{detail}{stage}", text("title"))
+    format!("{}{detail}{stage}", result.title)
 }
 
 /// What came of many.
@@ -121,7 +123,7 @@ struct Report {
     done: usize,
     unchanged: usize,
     deleted: usize,
-    failed: Vec<(String, Value)>,
+    failed: Vec<(String, OperationResult)>,
 }
 
 fn folder(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Result<(), CliError> {
@@ -130,36 +132,37 @@ fn folder(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Res
     if to.starts_with(&from) {
         return Err(CliError::Usage(format!("{} is in {}: choose another place", way.to, way.from)));
     }
-    let (mut report, mut after) = (Report::default(), Value::Null);
+    let (mut report, mut after) = (Report::default(), None::<String>);
     loop {
         let mut sought = json!({ "prefix": from, "limit": BATCH });
-        if !after.is_null() {
-            sought["after"] = after;
+        if let Some(after) = after {
+            sought["after"] = after.into();
         }
-        let found = client.post("secrets/search", &sought)?.body;
+        let page: SearchPage = client.post("secrets/search", &sought)?.decode();
         let (mut names, mut operations) = (Vec::new(), Vec::new());
-        for found in found["secrets"].as_array().into_iter().flatten() {
-            let name = found["path"].as_str().unwrap_or_default().to_owned();
-            match found["uri"].as_str().and_then(|uri| Some((uri, uri.strip_prefix(&from)?))) {
+        for found in page.secrets {
+            let name = found.path;
+            match found.uri.as_deref().and_then(|uri| Some((uri, uri.strip_prefix(&from)?))) {
                 Some((uri, rest)) => {
                     operations.push(deed.of(way, uri, &format!("{to}{rest}")));
                     names.push(name);
                 }
                 None => {
-                    report.failed.push((name, json!({ "title": "Its name has no URI", "code": "ILLEGAL_CHARACTER" })))
+                    let (title, code) = ("Its name has no URI".to_owned(), Some("ILLEGAL_CHARACTER".to_owned()));
+                    report.failed.push((name, OperationResult { title, code, ..OperationResult::default() }));
                 }
             }
         }
         if !operations.is_empty() {
             let body = json!({ "operations": operations, "continue_on_error": true });
             let answer = client.post("bulk", &body).inspect_err(|_| session.output.progress(""))?;
-            let results = answer.body["results"].as_array().cloned().unwrap_or_default();
-            names.into_iter().zip(results).for_each(|(name, result)| report.add(name, result));
+            let results = answer.decode::<BulkResponse>().results;
+            names.into_iter().zip(results).for_each(|(name, result)| report.add(name, decode(&result)));
         }
         let total = report.total();
         session.output.progress(&format!("{total} secrets, the last ones of {}", trim(&way.from)));
-        after = found["next"].clone();
-        if after.is_null() {
+        after = page.next;
+        if after.is_none() {
             break;
         }
     }
@@ -168,10 +171,10 @@ fn folder(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Res
 }
 
 impl Report {
-    fn add(&mut self, name: String, result: Value) {
-        match (result["status"].as_str(), result["code"].as_str()) {
-            (Some("done"), _) if result["unchanged"] == true => self.unchanged += 1,
-            (Some("done"), _) => self.done += 1,
+    fn add(&mut self, name: String, result: OperationResult) {
+        match (result.is_done(), result.code.as_deref()) {
+            (true, _) if result.unchanged => self.unchanged += 1,
+            (true, _) => self.done += 1,
             (_, Some("SECRET_VERSION_DELETED")) => self.deleted += 1,
             _ => self.failed.push((name, result)),
         }
@@ -189,7 +192,7 @@ impl Report {
         let failed: Vec<Value> = self
             .failed
             .iter()
-            .map(|(name, result)| json!({ "path": name, "code": result["code"], "reason": why(result) }))
+            .map(|(name, result)| json!({ "path": name, "code": result.code, "reason": why(result) }))
             .collect();
         let document =
             json!({ deed.did: self.done, "unchanged": self.unchanged, "deleted": self.deleted, "failed": failed });

@@ -1,6 +1,8 @@
 //! `kv metadata`: what is known about a secret apart from its values.
 
 use clap::{Args, Subcommand};
+use keyward_api::decode;
+use keyward_api::kv::{Attribution, SecretMetadata, VersionMetadata};
 use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
@@ -84,20 +86,18 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let settings: Map<_, _> = data
         .iter()
         .filter(|(name, _)| *name != "versions")
-        .map(|(name, value)| (name.clone(), actor(value).map_or_else(|| value.clone(), Value::from)))
+        .map(|(name, value)| {
+            (name.clone(), decode::<Attribution>(value).actor.map_or_else(|| value.clone(), Value::from))
+        })
         .collect();
     session.output.envelope(&body, &Value::Object(settings))?;
     session.output.say("")?;
-    let mut versions: Vec<(u64, &Value)> = data["versions"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter_map(|(number, of)| Some((number.parse().ok()?, of)))
-        .collect();
+    let metadata: SecretMetadata = decode(&body["data"]);
+    let mut versions: Vec<(u64, &VersionMetadata)> =
+        metadata.versions.iter().filter_map(|(number, of)| Some((number.parse().ok()?, of))).collect();
     versions.sort_unstable_by_key(|(number, _)| *number);
     // Not every server says who, and a column of dashes says nothing.
-    let named =
-        ["created_by", "deleted_by", DESTROYED_BY].map(|by| versions.iter().any(|(_, of)| actor(&of[by]).is_some()));
+    let named = [0, 1, 2].map(|column| versions.iter().any(|(_, of)| actors(of)[column].is_some()));
     let columns = [
         ("Version", true),
         ("Created", true),
@@ -110,17 +110,17 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let rows: Vec<Vec<String>> = versions
         .iter()
         .map(|(number, of)| {
-            let text = |field: &str| of[field].as_str().filter(|text| !text.is_empty()).unwrap_or("-").to_owned();
-            let who = |by: &str| actor(&of[by]).unwrap_or("-").to_owned();
-            let destroyed = if of["destroyed"] == json!(true) { "yes" } else { "-" };
+            let time = |time: &str| if time.is_empty() { "-" } else { time }.to_owned();
+            let [created_by, deleted_by, destroyed_by] = actors(of).map(|actor| actor.unwrap_or("-").to_owned());
+            let destroyed = if of.destroyed { "yes" } else { "-" };
             let row = [
                 number.to_string(),
-                text("created_time"),
-                who("created_by"),
-                text("deletion_time"),
-                who("deleted_by"),
+                time(of.created_time.as_deref().unwrap_or_default()),
+                created_by,
+                time(&of.deletion_time),
+                deleted_by,
                 destroyed.to_owned(),
-                who(DESTROYED_BY),
+                destroyed_by,
             ];
             row.into_iter().zip(columns).filter(|(_, (_, shown))| *shown).map(|(cell, _)| cell).collect()
         })
@@ -129,9 +129,9 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     session.output.rows(&body, &headers, &rows)
 }
 
-/// The display name of who did something.
-fn actor(by: &Value) -> Option<&str> {
-    by.get("actor")?.as_str()
+/// The display names of the users who created, deleted and destroyed a version.
+fn actors(version: &VersionMetadata) -> [Option<&str>; 3] {
+    [&version.created_by, &version.deleted_by, &version.destroyed_by].map(|by| by.actor.as_deref())
 }
 
 /// Takes out what OpenBao and Vault say about a parameter that they do not know: the user did not give it.

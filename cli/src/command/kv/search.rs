@@ -1,6 +1,8 @@
 //! `kv search`: secrets by a part of their name and by labels.
 
 use clap::Args;
+use keyward_api::bulk::SearchPage;
+use keyward_model::text::printable;
 use serde_json::{Value, json};
 
 use crate::command::{Session, secret};
@@ -40,24 +42,20 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
     }
     let mut paths = Vec::new();
     loop {
-        let found = client.post("secrets/search", &sought)?.body;
-        paths.extend(found["secrets"].as_array().into_iter().flatten().map(|found| found["path"].clone()));
-        for mount in found["unavailable"].as_array().into_iter().flatten() {
-            session
-                .output
-                .hint(&format!("{} could not be searched: its store does not answer", crate::output::cell(mount)));
+        let page: SearchPage = client.post("secrets/search", &sought)?.decode();
+        paths.extend(page.secrets.into_iter().map(|found| found.path));
+        for mount in &page.unavailable {
+            session.output.hint(&format!("{} could not be searched: its store does not answer", printable(mount)));
         }
         session.output.progress(&format!("{} found", paths.len()));
-        if found["next"].is_null() {
-            break;
-        }
-        sought["after"] = found["next"].clone();
+        let Some(next) = page.next else { break };
+        sought["after"] = next.into();
     }
     session.output.progress("");
     if paths.is_empty() {
         return Err(CliError::Absent("nothing found that you may list".into(), None));
     }
-    paths.sort_unstable_by(|a, b| a.as_str().cmp(&b.as_str()));
-    let rows: Vec<_> = paths.iter().map(|path| vec![crate::output::cell(path)]).collect();
-    session.output.rows(&Value::Array(paths), &["Secrets"], &rows)
+    paths.sort_unstable();
+    let rows: Vec<_> = paths.iter().map(|path| vec![printable(path)]).collect();
+    session.output.rows(&Value::from(paths), &["Secrets"], &rows)
 }

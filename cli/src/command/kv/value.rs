@@ -1,8 +1,8 @@
 //! `kv put`, `kv get`, `kv patch`: the values.
 
 use clap::{Args, ValueEnum};
-use keyward_api::SecretData;
-use keyward_api::kv::WriteOptions;
+use keyward_api::kv::{SecretVersion, WriteOptions};
+use keyward_api::{SecretData, decode};
 use keyward_sdk::kv::{self, Engine, SecretPath};
 use keyward_sdk::{Client, Method, Refusal};
 use serde_json::{Map, Value, json};
@@ -121,7 +121,7 @@ pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError
     }
     session.output.envelope(&body, &data["data"])?;
     if session.output.format() == Format::Table && session.output.field().is_none() {
-        describe(session, &place, data)?;
+        describe(session, &place, &decode(data))?;
     }
     Ok(())
 }
@@ -174,13 +174,11 @@ fn read_then_write(
     cas: Option<u64>,
 ) -> Result<Value, CliError> {
     let current = client.plain().get(&place.value(), &[])?.filter(|answer| answer.status < 300);
-    let current = current.map_or(Value::Null, |answer| answer.body);
-    let (Some(data), Some(version)) =
-        (current["data"]["data"].as_object(), current["data"]["metadata"]["version"].as_u64())
-    else {
+    let current: SecretVersion = current.and_then(|response| response.data()).unwrap_or_default();
+    let (Some(data), Some(version)) = (current.data, current.metadata.version) else {
         return Err(nothing_to_patch(place));
     };
-    let mut data = input::kept(data.clone());
+    let mut data = input::kept(data.expose().clone());
     for (name, value) in changes {
         if value.is_null() {
             data.remove(&name);
@@ -213,16 +211,16 @@ pub(super) fn written(session: &mut Session, place: &SecretPath, body: &Value) -
 }
 
 /// The line below a value: which version it is, since when, and what became or will become of it.
-fn describe(session: &mut Session, place: &SecretPath, data: &Value) -> Result<(), CliError> {
-    let metadata = &data["metadata"];
-    let version = metadata["version"].as_u64().unwrap_or_default();
-    let created = metadata["created_time"].as_str().unwrap_or("an unknown time");
-    let deleted = metadata["deletion_time"].as_str().unwrap_or_default();
+fn describe(session: &mut Session, place: &SecretPath, data: &SecretVersion) -> Result<(), CliError> {
+    let metadata = &data.metadata;
+    let version = metadata.version.unwrap_or_default();
+    let created = metadata.created_time.as_deref().unwrap_or("an unknown time");
+    let deleted = metadata.deletion_time.as_str();
     let name = place.name();
-    if metadata["destroyed"].as_bool() == Some(true) {
+    if metadata.destroyed {
         return session.output.say(&format!("version {version} of {name} was destroyed; its value is gone"));
     }
-    let is_gone = data["data"].is_null();
+    let is_gone = data.data.is_none();
     // A version with a time of deletion is there until then.
     let end = match deleted {
         "" => String::new(),
@@ -230,9 +228,12 @@ fn describe(session: &mut Session, place: &SecretPath, data: &Value) -> Result<(
         time => format!(", to be deleted at {time}"),
     };
     session.output.say(&format!("\nversion {version} of {name}, written {created}{end}"))?;
-    if let Some(labels) = metadata["custom_metadata"].as_object().filter(|labels| !labels.is_empty()) {
-        let labels: Vec<_> =
-            labels.iter().map(|(name, value)| format!("{name}={}", crate::output::cell(value))).collect();
+    if !metadata.custom_metadata.is_empty() {
+        let labels: Vec<_> = metadata
+            .custom_metadata
+            .iter()
+            .map(|(name, value)| format!("{name}={}", crate::output::cell(value)))
+            .collect();
         session.output.say(&labels.join(" "))?;
     }
     if is_gone {

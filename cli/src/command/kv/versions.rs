@@ -1,6 +1,7 @@
 //! `kv delete`, `undelete`, `destroy`, `rollback`: what becomes of versions.
 
 use clap::Args;
+use keyward_api::kv::SecretVersion;
 use keyward_sdk::kv::Engine;
 use keyward_sdk::{Client, Method};
 use serde_json::{Value, json};
@@ -89,26 +90,26 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     let client = session.client()?;
     let place = arguments.name.locate(&client)?.versioned()?;
     let read = client.plain();
-    let current = read.get(&place.value(), &[])?.map_or(Value::Null, |answer| answer.body);
-    let Some(cas) = current["data"]["metadata"]["version"].as_u64() else { return Err(place.absent(None).into()) };
+    let current: SecretVersion =
+        read.get(&place.value(), &[])?.and_then(|response| response.data()).unwrap_or_default();
+    let Some(cas) = current.metadata.version else { return Err(place.absent(None).into()) };
     let wanted = arguments.version.to_string();
-    let old = read.get(&place.value(), &[("version", &wanted)])?.map_or(Value::Null, |answer| answer.body);
-    let metadata = &old["data"]["metadata"];
+    let old = read.get(&place.value(), &[("version", &wanted)])?.and_then(|response| response.data::<SecretVersion>());
     let gone = |why: &str, hint: Option<String>| {
         CliError::Absent(format!("version {wanted} of `{}` {why}: there is nothing to go back to", place.name()), hint)
     };
-    if metadata.is_null() {
+    let Some(old) = old else {
         return Err(gone("is not there", Some(format!("see what is: `keyward kv metadata get {}`", place.name()))));
-    }
-    if metadata["destroyed"].as_bool() == Some(true) {
+    };
+    if old.metadata.destroyed {
         return Err(gone("was destroyed", None));
     }
     // A version that is yet to end has a time of deletion, too. It also has its value.
-    let Some(data) = old["data"]["data"].as_object() else {
+    let Some(data) = old.data else {
         let undo = format!("first: `keyward kv undelete -versions={wanted} {}`", place.name());
         return Err(gone("is deleted", Some(undo)));
     };
-    let body = json!({"data": input::kept(data.clone()), "options": {"cas": cas}});
+    let body = json!({"data": input::kept(data.expose().clone()), "options": {"cas": cas}});
     let answer = client.put(&place.value(), &body)?;
     written(session, &place, &answer.body)
 }

@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use keyward_api::auth::OidcAuthUrl;
 use keyward_model::Id;
 use keyward_model::OsEntropy;
 use keyward_model::text::printable;
@@ -49,8 +50,8 @@ pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) 
     );
     let (flow, nonce) = (format!("auth/{}/oidc", attempt.mount), Id::random(&OsEntropy).to_uuid());
     let asked = json!({ "role": option("role", ""), "redirect_uri": redirect_uri, "client_nonce": nonce });
-    let answer = client.plain().put(&format!("{flow}/auth_url"), &asked)?.body;
-    let url = answer["data"]["auth_url"].as_str().and_then(|url| Url::parse(url).ok());
+    let answer = client.plain().put(&format!("{flow}/auth_url"), &asked)?;
+    let url = answer.data::<OidcAuthUrl>().and_then(|data| Url::parse(&data.auth_url?).ok());
     // The desktop would open any other scheme with some program.
     let url = url.filter(|url| matches!(url.scheme(), "https" | "http")).ok_or_else(|| {
         let hint = format!("an administrator adds {redirect_uri} to allowed_redirect_uris of the role");

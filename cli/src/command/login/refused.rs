@@ -1,5 +1,6 @@
 //! Why a login failed, in one sentence for whoever tried it.
 
+use keyward_api::mounts::VisibleMounts;
 use keyward_model::text::printable;
 use keyward_sdk::{Client, Error, Refusal};
 
@@ -65,12 +66,11 @@ fn no_method(client: &Client, attempt: &Attempt) -> CliError {
         vec!["methods: token, userpass, approle, jwt, oidc, kubernetes, cert; one at another path: -method=userpass -path=PATH".to_owned()];
     // What a server shows to everybody.
     let shown =
-        client.get("sys/internal/ui/mounts", &[]).ok().flatten().map(|answer| answer.body["data"]["auth"].clone());
+        client.get("sys/internal/ui/mounts", &[]).ok().flatten().and_then(|response| response.data::<VisibleMounts>());
     let shown: Vec<_> = shown
         .iter()
-        .filter_map(|shown| shown.as_object())
-        .flatten()
-        .map(|(path, shown)| format!("{path} ({})", shown["type"].as_str().unwrap_or_default()))
+        .flat_map(|shown| &shown.auth.0)
+        .map(|(path, shown)| format!("{path} ({})", shown.kind.as_deref().unwrap_or_default()))
         .collect();
     if !shown.is_empty() {
         hints.push(format!("this server shows: {}", shown.join(", ")));

@@ -1,12 +1,15 @@
 //! Mounts whose secrets stand in another store: what it is told of that store, and how it is.
 
 use clap::Args;
-use serde_json::{Map, Value, json};
+use keyward_api::decode;
+use keyward_api::mounts::{StoreAuth, StoreInfo, StoreState};
+use keyward_model::text::printable;
+use serde_json::{Map, Value};
 
 use super::super::{Session, trim};
 use crate::error::CliError;
 use crate::input;
-use crate::output::cell;
+use crate::output::text_cell;
 
 /// Another store, and how the server logs in there.
 #[derive(Args, Debug)]
@@ -113,34 +116,35 @@ pub(super) fn run(session: &mut Session, arguments: &Store) -> Result<(), CliErr
         return Ok(());
     }
     let data = &body["data"];
-    let state = &data["state"];
-    let how = match state["ready"].as_bool() {
-        Some(true) => "answers".to_owned(),
-        _ => {
-            let since = state["since"].as_str().map(|since| format!(" (since {since})")).unwrap_or_default();
-            format!("{}{since}", cell(&state["error"]))
-        }
-    };
-    let login = match data["auth"]["method"].as_str() {
-        Some("approle") => {
-            format!("AppRole {} at auth/{}", cell(&data["auth"]["role_id"]), cell(&data["auth"]["mount"]))
-        }
-        _ => cell(&data["auth"]["method"]),
-    };
-    let mut rows = vec![];
-    for (name, value) in [
-        ("address", data["address"].clone()),
-        ("path", data["path"].clone()),
-        ("mount", data["mount"].clone()),
-        ("namespace", data["namespace"].clone()),
-        ("KV version", data["version"].clone()),
-        ("log-in", if data["auth"].is_null() { Value::Null } else { json!(login) }),
-        ("session ends", state["session_ends"].clone()),
-        ("state", if state.is_null() { Value::Null } else { json!(how) }),
-    ] {
-        if !value.is_null() {
-            rows.push(vec![name.to_owned(), cell(&value)]);
-        }
-    }
+    let store: StoreInfo = decode(data);
+    let rows = [
+        ("address", store.address),
+        ("path", store.path),
+        ("mount", store.mount),
+        ("namespace", store.namespace),
+        ("KV version", store.version.map(|version| version.to_string())),
+        ("log-in", store.auth.as_ref().map(describe_login)),
+        ("session ends", store.state.as_ref().and_then(|state| state.session_ends.clone())),
+        ("state", store.state.as_ref().map(describe_state)),
+    ];
+    let rows: Vec<_> =
+        rows.into_iter().filter_map(|(name, value)| Some(vec![name.to_owned(), printable(&value?)])).collect();
     session.output.rows(data, &["Key", "Value"], &rows)
+}
+
+fn describe_login(auth: &StoreAuth) -> String {
+    match auth.method.as_deref() {
+        Some("approle") => {
+            format!("AppRole {} at auth/{}", text_cell(auth.role_id.as_deref()), text_cell(auth.mount.as_deref()))
+        }
+        method => text_cell(method),
+    }
+}
+
+fn describe_state(state: &StoreState) -> String {
+    if state.ready {
+        return "answers".to_owned();
+    }
+    let since = state.since.as_ref().map(|since| format!(" (since {since})")).unwrap_or_default();
+    format!("{}{since}", text_cell(state.error.as_deref()))
 }

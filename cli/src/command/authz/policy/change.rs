@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use clap::Args;
+use keyward_api::policies::{ActiveVersion, Diagnostic, Draft, Validation, Warning};
 use keyward_model::text::printable;
-use keyward_sdk::{Client, Error};
+use keyward_sdk::{Client, Error, Response};
 use serde_json::{Value, json};
 
 use crate::command::{Session, secret};
@@ -93,8 +94,8 @@ pub(super) fn check(session: &mut Session, arguments: &Check) -> Result<(), CliE
     let client = session.client()?.plain();
     let found = validate(&client, &changes)?;
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        session.output.document(&found)?;
-        return if found["valid"] == true { Ok(()) } else { Err(CliError::Quiet(1)) };
+        session.output.document(&found.body)?;
+        return if found.decode::<Validation>().valid { Ok(()) } else { Err(CliError::Quiet(1)) };
     }
     tell(session, &found, &[(&name, file)])?;
     session.output.say("it can be written; nothing was changed")
@@ -131,11 +132,11 @@ pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<()
         let hint = "those there are: `keyward authz policy list -drafts`";
         CliError::Absent(format!("there is no draft `{}`", arguments.id), Some(hint.into()))
     };
-    let draft = match client.get(&format!("policies/drafts/{}", arguments.id), &[]) {
+    let draft: Draft = match client.get(&format!("policies/drafts/{}", arguments.id), &[]) {
         Err(Error::Refused(refusal)) if refusal.status == 404 => return Err(absent()),
-        draft => draft?.ok_or_else(absent)?.body,
+        draft => draft?.ok_or_else(absent)?.decode(),
     };
-    let found = validate(&client, &draft["changes"])?;
+    let found = validate(&client, &draft.changes)?;
     tell(session, &found, &[])?;
     consent(session, &arguments.consent, &found)?;
     let answer = start(&client, &arguments.id, &arguments.consent, "a draft is for one version; write it again")?;
@@ -157,7 +158,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
         }
     }
     let answer = client.post("policies/rollback", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    done(session, &answer.body)
+    done(session, &answer)
 }
 
 /// A document as the server takes it. Line ends of Windows become those of everybody else; lines and columns stay.
@@ -180,56 +181,60 @@ fn name_of(file: &str) -> String {
     if name.is_empty() { "new".to_owned() } else { name.to_owned() }
 }
 
-fn validate(client: &Client, changes: &Value) -> Result<Value, CliError> {
-    Ok(client.post("policies/validate", &json!({ "changes": changes }))?.body)
+fn validate(client: &Client, changes: &Value) -> Result<Response, CliError> {
+    Ok(client.post("policies/validate", &json!({ "changes": changes }))?)
 }
 
 /// Says what the server found: errors with their place, else who gains and who loses what.
 ///
 /// # Errors
 /// There are errors.
-fn tell(session: &mut Session, found: &Value, files: &[(&str, &str)]) -> Result<(), CliError> {
-    let place = |of: &Value| {
-        let name = of["name"].as_str().unwrap_or_default();
+fn tell(session: &mut Session, found: &Response, files: &[(&str, &str)]) -> Result<(), CliError> {
+    let validation: Validation = found.decode();
+    let place = |of: &Diagnostic| {
+        let name = of.name.as_str();
         let file = files.iter().find(|(known, _)| *known == name).map_or(name, |(_, file)| *file);
-        let numbers = ["line", "column"].into_iter().filter_map(|number| of[number].as_u64());
+        let numbers = of.line.into_iter().chain(of.column);
         numbers.fold(printable(if file == "-" { "standard input" } else { file }), |place, number| {
             format!("{place}:{number}")
         })
     };
-    let said = |of: &Value| printable(of["text"].as_str().or(of.as_str()).unwrap_or_default());
-    let all = |name: &str| found[name].as_array().cloned().unwrap_or_default();
-    for reading in all("readings") {
-        let text = |name: &str| printable(reading[name].as_str().unwrap_or_default());
-        session.output.hint(&format!("note: `{}` is read as `{}`", text("given"), text("read_as")));
+    for reading in &validation.readings {
+        session.output.hint(&format!(
+            "note: `{}` is read as `{}`",
+            printable(&reading.given),
+            printable(&reading.read_as)
+        ));
     }
-    for warning in all("warnings") {
-        let place = if warning.is_object() { format!("{}: ", place(&warning)) } else { String::new() };
-        session.output.hint(&format!("{place}warning: {}", said(&warning)));
+    for warning in &validation.warnings {
+        session.output.hint(&match warning {
+            Warning::General(text) => format!("warning: {}", printable(text)),
+            Warning::Located(warning) => format!("{}: warning: {}", place(warning), printable(&warning.text)),
+        });
     }
-    if found["valid"] != true {
-        let errors = all("errors");
-        let lines: Vec<_> = errors.iter().map(|error| format!("{}: {}", place(error), said(error))).collect();
+    if !validation.valid {
+        let lines: Vec<_> =
+            validation.errors.iter().map(|error| format!("{}: {}", place(error), printable(&error.text))).collect();
         let lines = if lines.is_empty() { vec!["the server does not say what is wrong".into()] } else { lines };
         return Err(CliError::Server(format!("nothing was changed, since there are errors\n{}", lines.join("\n"))));
     }
-    effects(session, &found["effects"])
+    effects(session, &validation, &found.body)
 }
 
-fn effects(session: &mut Session, effects: &Value) -> Result<(), CliError> {
+fn effects(session: &mut Session, validation: &Validation, body: &Value) -> Result<(), CliError> {
     let mut rows = Vec::new();
-    for (member, word) in [("gains", "gains"), ("loses", "loses")] {
-        for effect in effects[member].as_array().into_iter().flatten() {
-            let text = |name: &str| printable(effect[name].as_str().unwrap_or("-"));
-            let resource = secret::known(effect["resource"].as_str().unwrap_or("-"));
-            rows.push(vec![text("subject"), word.to_owned(), text("action"), resource, text("why")]);
+    for (effects, word) in [(&validation.effects.gains, "gains"), (&validation.effects.loses, "loses")] {
+        for effect in effects {
+            let text = |text: &Option<String>| printable(text.as_deref().unwrap_or("-"));
+            let resource = secret::known(effect.resource.as_deref().unwrap_or("-"));
+            rows.push(vec![text(&effect.subject), word.to_owned(), text(&effect.action), resource, text(&effect.why)]);
         }
     }
     if rows.is_empty() {
         return session.output.say("nobody gains or loses anything");
     }
     if session.output.format() == Format::Table && session.output.field().is_none() {
-        return session.output.rows(effects, &["Who", "", "Right", "Secret", "Why"], &rows);
+        return session.output.rows(body, &["Who", "", "Right", "Secret", "Why"], &rows);
     }
     rows.iter().for_each(|row| session.output.hint(&row.join("  ")));
     Ok(())
@@ -240,7 +245,7 @@ fn put_in_force(
     client: &Client,
     given: &Consent,
     changes: &Value,
-    found: &Value,
+    found: &Response,
 ) -> Result<(), CliError> {
     consent(session, given, found)?;
     let id = propose(client, changes, found)?;
@@ -252,8 +257,8 @@ fn put_in_force(
 }
 
 /// Makes sure that somebody wants the change.
-fn consent(session: &mut Session, given: &Consent, found: &Value) -> Result<(), CliError> {
-    if found["loses_own"] == true && !given.force {
+fn consent(session: &mut Session, given: &Consent, found: &Response) -> Result<(), CliError> {
+    if found.decode::<Validation>().loses_own && !given.force {
         session.output.hint("your own token loses rights by this");
         return Err(CliError::Usage("nothing was changed; -force does it nevertheless".into()));
     }
@@ -268,17 +273,15 @@ fn agree(question: &str) -> Result<(), CliError> {
 }
 
 /// Makes a draft of what was checked, for the version that it was checked against.
-fn propose(client: &Client, changes: &Value, found: &Value) -> Result<String, CliError> {
-    let body = json!({"changes": changes, "base_version": found["base_version"]});
+fn propose(client: &Client, changes: &Value, found: &Response) -> Result<String, CliError> {
+    let body = json!({"changes": changes, "base_version": found.decode::<Validation>().base_version});
     let answer = client.post("policies/drafts", &body).map_err(|error| explain(error.into(), AGAIN))?;
-    let id = answer.body["id"].as_str().map(str::to_owned);
-    id.ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
+    answer.decode::<Draft>().id.ok_or_else(|| CliError::Unexpected("the draft has no id".into()))
 }
 
-fn start(client: &Client, id: &str, given: &Consent, late: &str) -> Result<Value, CliError> {
+fn start(client: &Client, id: &str, given: &Consent, late: &str) -> Result<Response, CliError> {
     let path = format!("policies/drafts/{id}/activate");
-    let answer = client.post(&path, &json!({"force": given.force})).map_err(|error| explain(error.into(), late))?;
-    Ok(answer.body)
+    client.post(&path, &json!({"force": given.force})).map_err(|error| explain(error.into(), late))
 }
 
 fn explain(error: CliError, late: &str) -> CliError {
@@ -299,8 +302,8 @@ fn explain(error: CliError, late: &str) -> CliError {
     }
 }
 
-fn done(session: &mut Session, answer: &Value) -> Result<(), CliError> {
-    let version = answer["version"].as_str().map_or_else(|| answer["version"].to_string(), printable);
+fn done(session: &mut Session, answer: &Response) -> Result<(), CliError> {
+    let version = printable(answer.decode::<ActiveVersion>().version.as_deref().unwrap_or("null"));
     session.output.hint("take it back: `keyward authz policy rollback`");
     session.output.say(&format!("version {version} is in force"))
 }
