@@ -1,7 +1,6 @@
-//! The command line: what is asked, how to reach the server, how to answer.
+//! Command-line arguments: global flags and subcommands.
 //!
-//! Long flags may have one dash or two, and on-off flags may carry `=true` or `=false`, because the `vault` and `bao`
-//! commands that people know take them so.
+//! As in `vault` and `bao`, long flags take one dash or two, and boolean flags accept `=true` or `=false`.
 
 mod groups;
 
@@ -23,10 +22,10 @@ pub(crate) struct Cli {
     /// Print the version
     #[arg(short = 'v', short_alias = 'V', long, action = clap::ArgAction::Version)]
     version: Option<bool>,
-    /// How to reach the server and how to answer.
+    /// Connection and output flags.
     #[command(flatten)]
     pub(crate) global: Global,
-    /// What is asked.
+    /// The subcommand.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -38,43 +37,43 @@ pub(crate) struct Global {
     /// The server's address [env: KEYWARD_ADDR] [default: https://127.0.0.1:8200]
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) address: Option<String>,
-    /// Trust only certificates signed by this authority, a PEM file [env: KEYWARD_CACERT]
+    /// CA certificate (PEM) to verify the server with, instead of the system's [env: KEYWARD_CACERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca_cert: Option<String>,
-    /// Trust only certificates signed by the authorities in this folder of PEM files [env: KEYWARD_CAPATH]
+    /// Directory of CA certificates (PEM) to verify the server with, instead of the system's [env: KEYWARD_CAPATH]
     #[arg(long, global = true, value_name = "FOLDER")]
     pub(crate) ca_path: Option<String>,
-    /// Our own certificate, a PEM file [env: KEYWARD_CLIENT_CERT]
+    /// Client certificate (PEM) [env: KEYWARD_CLIENT_CERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) client_cert: Option<String>,
-    /// The key of our certificate, a PEM file [env: KEYWARD_CLIENT_KEY]
+    /// Private key of the client certificate (PEM) [env: KEYWARD_CLIENT_KEY]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) client_key: Option<String>,
-    /// Accept any certificate: whoever answers may be anybody [env: KEYWARD_SKIP_VERIFY]
+    /// Do not verify the server's certificate (insecure) [env: KEYWARD_SKIP_VERIFY]
     #[arg(long, global = true)]
     pub(crate) tls_skip_verify: bool,
-    /// The name that the server's certificate must have, if it is not the address's [env: KEYWARD_TLS_SERVER_NAME]
+    /// Name to expect in the server's certificate, if it differs from the address [env: KEYWARD_TLS_SERVER_NAME]
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) tls_server_name: Option<String>,
-    /// Send this header, too; may be given more than once
+    /// Additional request header; may be repeated
     #[arg(long, global = true, value_name = "NAME=VALUE")]
     pub(crate) header: Vec<String>,
-    /// A namespace of an OpenBao or Vault [env: KEYWARD_NAMESPACE]
+    /// Namespace, for OpenBao or Vault servers [env: KEYWARD_NAMESPACE]
     #[arg(long, global = true, alias = "ns", value_name = "PATH")]
     pub(crate) namespace: Option<String>,
-    /// Have the answer wrapped: a token that opens it once within this time
+    /// Wrap the response in a single-use token with this TTL
     #[arg(long, global = true, value_name = "DURATION")]
     pub(crate) wrap_ttl: Option<String>,
-    /// How to write the answer [env: KEYWARD_FORMAT] [default: table]
+    /// Output format [env: KEYWARD_FORMAT] [default: table]
     #[arg(long, global = true, value_enum, ignore_case = true)]
     pub(crate) format: Option<Format>,
-    /// Write only this field of the answer
+    /// Print only this field of the response
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) field: Option<String>,
-    /// How long one request may take: `90`, `90s`, `5m` [env: KEYWARD_CLIENT_TIMEOUT] [default: 60s]
+    /// Timeout for each request: `90`, `90s`, `5m` [env: KEYWARD_CLIENT_TIMEOUT] [default: 60s]
     #[arg(long, global = true, value_name = "DURATION")]
     pub(crate) timeout: Option<String>,
-    /// Ask nothing at the terminal: what is missing is an error
+    /// Never prompt; missing input is an error
     #[arg(long, global = true)]
     pub(crate) non_interactive: bool,
     /// Show the request as a `curl` command, and do not send it
@@ -89,13 +88,13 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// Whether the request is shown and not sent: nothing happens then that somebody would have to agree to.
+    /// Whether this is a dry run, which sends no change and so needs no confirmation.
     pub(crate) fn only_shows(&self) -> bool {
         self.output_curl_string || self.output_policy
     }
 }
 
-/// What is asked.
+/// The subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Start a server
@@ -105,79 +104,79 @@ pub(crate) enum Command {
     VaultServer(server::vault::Arguments),
     /// Show whether the server is initialised and unsealed (exit code 2 when sealed)
     Status(status::Arguments),
-    /// Check this machine, the server and its cluster, and say what to do
+    /// Diagnose this machine, the server and its cluster, and suggest fixes
     Doctor(doctor::Arguments),
-    /// Get a token and keep it for the commands that follow
+    /// Log in and store the token for later commands
     Login(login::Arguments),
     /// Versioned secrets: put, get, patch, delete, undelete, destroy, list, …
     #[command(subcommand)]
     Kv(kv::Command),
-    /// Names that point to one version of a secret: current, previous, next, and your own
+    /// Manage version aliases of a secret: current, previous, next and custom ones
     #[command(subcommand)]
     Alias(alias::Command),
     /// Read any path
     Read(generic::Read),
     /// Write to any path
     Write(generic::Write),
-    /// List what is below any path
+    /// List the keys below any path
     List(generic::List),
-    /// Delete at any path
+    /// Delete any path
     Delete(generic::Delete),
-    /// Open a wrapped answer; it opens once
+    /// Unwrap a wrapped response (single use)
     Unwrap(generic::Unwrap),
-    /// Tokens: create, look up, renew, revoke, and what they may do
+    /// Tokens: create, look up, renew, revoke, check capabilities
     #[command(subcommand)]
     Token(token::Command),
     /// Policies: list, read, write, delete, format
     #[command(subcommand)]
     Policy(policy::Command),
-    /// Grants: a secret for one purpose, a number of uses and a while
+    /// Grants: access to a secret limited by purpose, uses and time
     #[command(subcommand)]
     Grant(grant::Command),
-    /// Changes of secrets as they happen
+    /// Stream changes to secrets
     Watch(watch::Arguments),
     /// Start a program with secrets in its environment or in files
     Run(run::Arguments),
-    /// Stay logged in, keep secrets in files current, and answer on a local socket
+    /// Run an agent that stays logged in, renders secrets to files and serves a local socket
     Agent(agent::Arguments),
-    /// Who may use a secret and why, and the rules that say so
+    /// Explain access decisions and manage authorisation rules
     #[command(subcommand)]
     Authz(authz::Command),
-    /// Login methods: list, enable, disable, tune, move, and how to log in by them
+    /// Auth methods: list, enable, disable, tune, move, show login help
     #[command(subcommand)]
     Auth(auth::Command),
-    /// Leases of secrets that a server made for one caller: look up, renew, revoke
+    /// Leases: look up, renew, revoke
     #[command(subcommand)]
     Lease(lease::Command),
-    /// Mounts: list, enable, disable, move, tune
+    /// Secrets engines: list, enable, disable, move, tune
     #[command(subcommand)]
     Secrets(secrets::Command),
-    /// Secrets of another store come to stand here: plan, copy, verify, switch, and back
+    /// Migrate secrets from an external store: plan, copy, verify, switch, roll back
     #[command(subcommand)]
     Migrate(migrate::Command),
-    /// Initialise, unseal, seal, rotate keys; the nodes of a cluster
+    /// Initialise, unseal, seal, rotate keys, manage cluster nodes
     #[command(subcommand)]
     Operator(operator::Command),
-    /// The audit trail: search it, follow it, check it
+    /// Audit log: search, follow, verify
     #[command(subcommand)]
     Audit(audit::Command),
-    /// Measure a server against the bare limit of this machine
+    /// Benchmark a server against this machine's baseline
     Bench(bench::Arguments),
-    /// The server that does nothing but answer, for `bench`
+    /// Run a server with fixed responses, as the baseline for `bench`
     #[command(hide = true)]
     BenchResponder(bench::responder::Arguments),
-    /// Print the token that commands send, or the authority that they trust
+    /// Print the current token or the trusted CA certificate
     #[command(subcommand)]
     Print(print::Command),
-    /// Show what the server says about a path
+    /// Show the server's help for an API path
     PathHelp(path_help::Arguments),
-    /// Write a completion script for a shell
+    /// Generate a shell completion script
     Completion(completion::Arguments),
-    /// Show the version, and the data formats that it knows
+    /// Show the version and the supported data formats
     Version,
 }
 
-/// The last words of commands that only read, and of the one that tries a token.
+/// The final subcommand names of read-only commands, and `login`, which checks a token.
 const READS: [&str; 21] = [
     "capabilities",
     "check",
@@ -202,10 +201,10 @@ const READS: [&str; 21] = [
     "who-can",
 ];
 
-/// Reads the arguments.
+/// Parses the arguments.
 ///
 /// # Errors
-/// They are none of ours, or ask for help or the version.
+/// The arguments are invalid, or request help or the version.
 pub(crate) fn parse(arguments: &[String]) -> Result<Cli, clap::Error> {
     let matches = groups::grouped(Cli::command()).try_get_matches_from(arguments)?;
     let mut cli = Cli::from_arg_matches(&matches)?;
@@ -269,12 +268,12 @@ mod tests {
     }
 
     #[test]
-    fn the_tree_is_sound() {
+    fn command_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn no_name_is_a_switch_here_and_takes_a_value_there() {
+    fn flag_names_are_consistently_boolean_or_valued() {
         fn walk(command: &clap::Command, switches: &BTreeSet<String>) {
             for flag in command.get_arguments() {
                 let is_switch = matches!(flag.get_action(), clap::ArgAction::SetTrue);
@@ -287,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_reads_is_told_apart() {
+    fn detects_read_only_commands() {
         for (line, changes) in [
             ("kv get a", false),
             ("kv metadata get a", false),
@@ -321,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_that_people_know_parse() {
+    fn parses_common_command_lines() {
         for line in [
             "status -format=json",
             "operator init -key-shares=1 -key-threshold=1",

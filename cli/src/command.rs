@@ -1,4 +1,4 @@
-//! One module for each word after `keyward`. A command reads its arguments, talks to the server and writes one answer.
+//! The subcommands, one module each. A command reads its arguments, calls the server and prints the result.
 
 mod session;
 
@@ -65,7 +65,7 @@ use crate::error::CliError;
 /// Runs one command.
 ///
 /// # Errors
-/// Whatever kept the command from its answer.
+/// The command failed.
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
         Command::Server(arguments) => server::run(&session.env, arguments),
@@ -102,7 +102,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
     }
 }
 
-/// A path as people write it, without the slashes around it. A blank belongs to the name: `job ` is not `job`.
+/// Removes leading and trailing slashes. Spaces are part of the name: `job ` is not `job`.
 pub(crate) fn trim(path: &str) -> &str {
     path.trim_matches('/')
 }

@@ -1,4 +1,4 @@
-//! A request that is shown and not sent: as a `curl` command, or as the policy that lets it through.
+//! Dry runs: printing a request as a `curl` command or as the policy that it needs, instead of sending it.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -11,20 +11,20 @@ use reqwest::header::HeaderName;
 use crate::output::quoted;
 use crate::rule;
 
-/// What is shown, and of which request.
+/// The settings of a dry run.
 pub(crate) struct DryRun {
     /// The form.
     pub(crate) form: Form,
-    /// Whether the command changes something. Then it may read first, to know what to write.
+    /// Whether the command writes. If so, its preparatory reads are still sent.
     pub(crate) changes: bool,
     /// The values of `-header`, as they were written.
     pub(crate) headers: Vec<String>,
 }
 
-/// What a request is shown as.
+/// The output form of a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// A `curl` command. It asks `keyward print token` for the token.
+    /// A `curl` command, which gets the token from `keyward print token`.
     Curl,
     /// A rule of a policy.
     Policy,
@@ -46,13 +46,13 @@ impl DryRun {
         })
     }
 
-    /// Whether this is the request that the command is about. What is asked to learn which mount a path is on never is.
+    /// Whether this is the command's main request, rather than a preparatory read or mount lookup.
     fn is_about(&self, method: Method, path: &str) -> bool {
         let prepares = self.changes && matches!(method, Method::Get | Method::List);
         !prepares && !path.starts_with(MOUNT_LOOKUP)
     }
 
-    /// Shows the request and ends the process: a command that goes on without an answer would say something about it.
+    /// Prints the request and exits, since the command would otherwise report the missing response.
     fn show(&self, client: &Client, request: &Request<'_>) -> ! {
         let Request { method, path, body, .. } = *request;
         let text = match self.form {
@@ -114,7 +114,7 @@ fn curl(client: &Client, request: &Request<'_>, headers: &[String]) -> String {
         option("-d", &body.to_string());
     }
     if target.token.is_some() {
-        // Double quotes: the shell puts the token in.
+        // Double quotes, so that the shell substitutes the token.
         let token = if options.token_origin.is_some() { "$(keyward print token)" } else { "$TOKEN" };
         let fields = if client.uses_dpop() {
             vec![format!("Authorization: DPoP {token}"), "DPoP: $PROOF".to_owned()]

@@ -1,4 +1,4 @@
-//! What the environment says: `KEYWARD_…` first, then `BAO_…`, then `VAULT_…`, so that habits and scripts keep working.
+//! Settings from environment variables: `KEYWARD_…` first, then `BAO_…` and `VAULT_…` for compatibility.
 
 mod local;
 
@@ -17,7 +17,7 @@ pub(crate) use self::local::LocalServer;
 use crate::error::CliError;
 use crate::program::Program;
 
-/// Where a client looks when nothing says otherwise.
+/// The default server address.
 pub(crate) const DEFAULT_ADDRESS: &str = "https://127.0.0.1:8200";
 
 /// The variables that matter here, read once in `main`.
@@ -27,11 +27,11 @@ pub(crate) struct Environment {
     program: Program,
     /// The server whose configuration the command was given.
     named: Option<LocalServer>,
-    /// What a configuration file says where no variable does, by the name of the variable without its prefix.
+    /// Values from a configuration file for unset variables, keyed by the variable name without its prefix.
     fallbacks: BTreeMap<&'static str, Setting>,
 }
 
-/// A token, with the name of where it came from.
+/// A token and its source.
 pub(crate) struct Token {
     /// The token itself.
     pub(crate) value: Secret<String>,
@@ -40,8 +40,8 @@ pub(crate) struct Token {
 }
 
 impl Environment {
-    /// Keeps those of `variables` that start with one of our prefixes, and `HOME`. What is no text stays in a form that
-    /// no use accepts: to leave it out would let another variable take its place.
+    /// Collects the variables with a known prefix, and `HOME`. Values that are not UTF-8 are kept in a form that fails
+    /// validation, because dropping them would let a lower-priority variable apply.
     pub(crate) fn from_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
         let mut known = Self {
             variables: BTreeMap::new(),
@@ -61,7 +61,7 @@ impl Environment {
         known
     }
 
-    /// The same environment as `program` sees it: with its variables and its token file only.
+    /// Restricts the environment to the variables and token files of `program`.
     pub(crate) fn of(self, program: Program) -> Self {
         Self { program, ..self }
     }
@@ -71,8 +71,8 @@ impl Environment {
         self.program
     }
 
-    /// The first of `KEYWARD_<name>`, `BAO_<name>`, `VAULT_<name>` that is set and not empty, without what was pasted
-    /// with it.
+    /// The first of `KEYWARD_<name>`, `BAO_<name>` and `VAULT_<name>` that is not empty, without surrounding whitespace
+    /// or a byte-order mark.
     pub(crate) fn find(&self, name: &str) -> Option<Setting> {
         let variable = self.program.prefixes().iter().find_map(|prefix| {
             let origin = format!("{prefix}{name}");
@@ -82,7 +82,7 @@ impl Environment {
         variable.or_else(|| self.fallbacks.get(name).cloned())
     }
 
-    /// Has [`Environment::find`] find this where no variable is set.
+    /// Sets the value that [`Environment::find`] returns when no variable is set.
     pub(crate) fn fall_back(&mut self, name: &'static str, found: Setting) {
         self.fallbacks.insert(name, found);
     }
@@ -116,7 +116,7 @@ impl Environment {
     /// The token: from the environment, else from `~/.keyward-token`, else from `~/.vault-token`.
     ///
     /// # Errors
-    /// A file that is there and cannot be read: another token in its place would be another caller.
+    /// A token file exists but cannot be read. Falling back to another token would change the caller's identity.
     pub(crate) fn token(&self) -> Result<Option<Token>, CliError> {
         if let Some(Setting { value, origin }) = self.find("TOKEN") {
             return Ok(Some(Token { value: Secret::new(value), origin }));
@@ -145,7 +145,9 @@ impl Environment {
     /// No home directory, or the file cannot be written.
     pub(crate) fn store_token(&self, token: &str) -> Result<PathBuf, CliError> {
         let home = self.home.as_ref().ok_or_else(|| {
-            CliError::Local("there is no `HOME` to keep the token in: pass --no-store and set `KEYWARD_TOKEN`".into())
+            CliError::Local(
+                "`HOME` is not set, so the token cannot be stored: pass --no-store and set `KEYWARD_TOKEN`".into(),
+            )
         })?;
         let name = self.program.token_files()[0];
         let path = home.join(name);
@@ -162,17 +164,17 @@ impl Environment {
             Ok(()) => Ok(path),
             Err(error) => {
                 fs::remove_file(&fresh).ok();
-                Err(CliError::file(&path, "cannot keep the token in", &error))
+                Err(CliError::file(&path, "cannot store the token in", &error))
             }
         }
     }
 }
 
-/// Whether a token file that cannot be read is as good as not there.
+/// Whether an unreadable token file counts as missing.
 const fn is_absent(kind: io::ErrorKind) -> bool {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, PermissionDenied};
-    // Another user's home, which `HOME` names under `sudo -E`; `/dev/null`, the home of many a service; the folder that Docker
-    // makes where a file is to be mounted that is not there.
+    // These cover another user's `HOME` under `sudo -E`, `/dev/null` as a service's home, and the directory that Docker
+    // creates when a bind-mounted file is missing.
     matches!(kind, NotFound | PermissionDenied | NotADirectory | IsADirectory)
 }
 
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn ours_wins_then_bao_then_vault() {
+    fn prefers_keyward_then_bao_then_vault() {
         let all = [("VAULT_ADDR", "v"), ("BAO_ADDR", "b"), ("KEYWARD_ADDR", "k")];
         for (variables, origin) in [(&all[..], "KEYWARD_ADDR"), (&all[..2], "BAO_ADDR"), (&all[..1], "VAULT_ADDR")] {
             assert_eq!(environment(variables).find("ADDR").unwrap().origin, origin);
@@ -207,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_is_never_guessed() {
+    fn rejects_unknown_boolean() {
         assert!(!environment(&[]).flag("SKIP_VERIFY").unwrap());
         assert!(environment(&[("VAULT_SKIP_VERIFY", "1")]).flag("SKIP_VERIFY").unwrap());
         assert!(environment(&[("VAULT_SKIP_VERIFY", "yes please")]).flag("SKIP_VERIFY").is_err());
     }
 
     #[test]
-    fn the_token_file_is_private_and_ours_comes_first() {
+    fn token_file_is_private_and_keyward_file_wins() {
         let home = tempfile::tempdir().unwrap();
         let home_text = home.path().to_str().unwrap().to_owned();
         let environment = environment(&[("HOME", &home_text)]);
@@ -227,15 +229,15 @@ mod tests {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         fs::remove_file(&path).unwrap();
         std::os::unix::fs::symlink(&path, &path).unwrap();
-        assert!(environment.token().is_err(), "what cannot be read is not passed over");
+        assert!(environment.token().is_err(), "an unreadable file is not skipped");
         fs::remove_file(&path).unwrap();
         fs::create_dir(&path).unwrap();
-        assert_eq!(token(), Some(("theirs".into(), "~/.vault-token".into())), "a folder is no token");
-        assert!(self::environment(&[("HOME", "/dev/null")]).token().unwrap().is_none(), "a home that is no folder");
+        assert_eq!(token(), Some(("theirs".into(), "~/.vault-token".into())), "a directory is not a token file");
+        assert!(self::environment(&[("HOME", "/dev/null")]).token().unwrap().is_none(), "HOME is not a directory");
     }
 
     #[test]
-    fn what_was_pasted_along_is_taken_off_everywhere() {
+    fn trims_pasted_whitespace_and_bom() {
         let home = tempfile::tempdir().unwrap();
         let home_text = home.path().to_str().unwrap().to_owned();
         for written in ["s.t", "s.t\n", "s.t\r\n", "\u{feff}s.t\r\n", " s.t\t"] {
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn of_servers_with_one_port_the_nearest_is_found() {
+    fn finds_closest_local_server_on_a_port() {
         let home = tempfile::tempdir().unwrap();
         let environment = environment(&[("HOME", home.path().to_str().unwrap())]);
         let address = |host: &str| format!("https://{host}:8200");
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_of_this_machine_are_known_by_their_address() {
+    fn finds_local_servers_by_address() {
         let home = tempfile::tempdir().unwrap();
         let environment = environment(&[("HOME", home.path().to_str().unwrap())]);
         let server = |name: &str, address: &str| {

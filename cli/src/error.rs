@@ -1,4 +1,4 @@
-//! What can go wrong on this side of the wire, what to do next, and the exit code that a script sees.
+//! Errors of the command line, with their hints and exit codes.
 
 mod refusal;
 
@@ -10,27 +10,26 @@ use keyward_sdk::{Authority, Fault, Refusal, Unreachable, describe_io, is_loopba
 
 pub(crate) use self::refusal::{lower, server_hints};
 
-/// Why a command ended without its answer.
+/// The failure of a command.
 #[derive(Debug)]
 pub(crate) enum CliError {
-    /// The arguments or the input cannot be used as they are.
+    /// The arguments or the input are invalid.
     Usage(String),
-    /// Something on this machine does not work: a file, the terminal, the home directory.
+    /// A local failure: a file, the terminal or the home directory.
     Local(String),
-    /// The server cannot start or go on.
+    /// The server cannot start or continue.
     Server(String),
     /// The output could not be written.
     Output(io::Error),
-    /// No HTTP answer came back.
+    /// No HTTP response was received.
     Unreachable(Box<Unreachable>),
-    /// The server refused.
+    /// The server returned an error.
     Refused(Refusal),
-    /// The server answered, and there is nothing there. The text says what is absent; the second what to try, a
-    /// line each.
+    /// The requested item does not exist. Holds the message and the hints, one per line.
     Absent(String, Option<String>),
-    /// The answer is not one that a server of this API gives.
+    /// The response does not conform to the API.
     Unexpected(String),
-    /// All is said already; only the exit code is left.
+    /// The error was already reported; only the exit code remains.
     Quiet(u8),
 }
 
@@ -40,7 +39,7 @@ impl CliError {
         keyward_sdk::Error::file(path, what, error).into()
     }
 
-    /// 1 for what is wrong on this side, 2 for what the server says (or that there is none), as `bao` has it.
+    /// As in `bao`: 1 for local errors, 2 for server errors and unreachable servers.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) | Self::Local(_) | Self::Server(_) | Self::Output(_) => 1,
@@ -49,7 +48,7 @@ impl CliError {
         }
     }
 
-    /// The text for the reader: one line that says what happened, then one line for each thing to do. Empty if silent.
+    /// The error message, followed by one line per hint. Empty for silent errors.
     pub(crate) fn explain(&self) -> String {
         let (message, hints) = match self {
             Self::Quiet(_) => return String::new(),
@@ -66,7 +65,7 @@ impl CliError {
                 (message.clone(), hints.iter().flat_map(|hints| hints.lines()).map(str::to_owned).collect())
             }
             Self::Unexpected(message) => {
-                (format!("unexpected answer: {message}"), vec!["is this address a Keyward, OpenBao or Vault?".into()])
+                (format!("unexpected response: {message}"), vec!["is this address a Keyward, OpenBao or Vault?".into()])
             }
         };
         let mut text = format!("error: {message}\n");
@@ -105,7 +104,7 @@ pub(crate) fn explain(error: &keyward_sdk::Error) -> String {
 fn unreachable_hints(unreachable: &Unreachable) -> Vec<String> {
     let Unreachable { address, origin, fault, authority, .. } = unreachable;
     if let Some(proxy) = unreachable.suspected_proxy() {
-        return vec![format!("the proxy comes from {}: unset it to go without", proxy.origin)];
+        return vec![format!("the proxy comes from {}: unset it to connect directly", proxy.origin)];
     }
     let from = format!("the address comes from {origin}; change it with --address or KEYWARD_ADDR");
     let swapped = |scheme: &str| match address.split_once("://") {
@@ -123,7 +122,7 @@ fn unreachable_hints(unreachable: &Unreachable) -> Vec<String> {
         Fault::UnknownHost | Fault::Timeout | Fault::NoRoute | Fault::Other(_) => vec![from],
         Fault::UnknownAuthority => authority_hints(authority),
         Fault::WrongName => {
-            vec!["use the name that stands in the certificate, or expect it with --tls-server-name NAME".into(), from]
+            vec!["use a name from the certificate, or expect it with --tls-server-name NAME".into(), from]
         }
         Fault::Expired => vec!["check this machine's clock, then the certificate's dates".into()],
         Fault::PlainHttpPort => {
@@ -151,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unreachable_server_names_the_way_out() {
+    fn unreachable_server_error_has_hints() {
         for (address, fault, needle) in [
             ("https://127.0.0.1:8200", Fault::ConnectionRefused, "`keyward server`"),
             ("https://host:8200", Fault::ConnectionRefused, "is the server running there?"),

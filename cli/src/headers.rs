@@ -5,13 +5,14 @@ use reqwest::header::{HeaderMap, HeaderName};
 
 use crate::error::CliError;
 
-/// The headers that people give. Those that carry tokens and settings have flags and variables of their own.
+/// Parses the `-header` flags. Headers for tokens and settings are rejected, since they have their own flags and
+/// variables.
 pub(crate) fn own_headers(pairs: &[String]) -> Result<HeaderMap, CliError> {
     let mut headers = HeaderMap::new();
     for pair in pairs {
         // What follows the name may be a secret, also where it was written as for `curl`: `Authorization: Bearer …`.
         let word = pair.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)).next().unwrap_or_default();
-        let bad = || CliError::Usage(format!("-header takes `name=value`; there is no `=` behind `{word}`"));
+        let bad = || CliError::Usage(format!("-header takes `name=value`; there is no `=` after `{word}`"));
         let (name, value) = pair.split_once('=').ok_or_else(bad)?;
         let known: HeaderName = name.trim().parse().map_err(|_| bad())?;
         if known.as_str().starts_with("x-vault-") {
@@ -27,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_ones_own() {
+    fn parses_custom_headers() {
         let headers = |pair: &str| own_headers(&[pair.to_owned()]);
         assert_eq!(headers("x-request-id=a=b").unwrap()["x-request-id"], "a=b");
         for bad in ["x", "=a", "a b=c", "X-Vault-Token=t", "a=b\nc"] {

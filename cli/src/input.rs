@@ -26,24 +26,23 @@ type Bytes = Result<Zeroizing<Vec<u8>>, CliError>;
 
 const STDIN: &str = "standard input";
 
-/// Whether nobody is to be asked at the terminal.
+/// Whether prompts are disabled.
 static ALONE: AtomicBool = AtomicBool::new(false);
 
-/// Whether requests are only shown.
+/// Whether this is a dry run.
 static SHOWN: AtomicBool = AtomicBool::new(false);
 
-/// Has the names of secrets from now on in the place of those that [`secret`] would give.
+/// Starts a dry run: [`secret`] returns placeholders from now on.
 pub(crate) fn only_show() {
     SHOWN.store(true, Ordering::Relaxed);
 }
 
-/// What stands for a secret in a request that is only shown. WHY: it came from a pipe, a file, or a terminal that did not show it,
-/// and what is shown ends up in logs.
+/// The placeholder for a secret in a dry run. The secret was kept off the screen, and dry-run output ends up in logs.
 pub(crate) fn stand_in(name: &str) -> Option<Zeroizing<String>> {
     SHOWN.load(Ordering::Relaxed).then(|| Zeroizing::new(format!("<{name}>")))
 }
 
-/// What a secret holds already, for a request that writes it again. If that is only shown, names stand for the values.
+/// The existing data of a secret, for a request that writes it again. In a dry run, placeholders replace the values.
 pub(crate) fn kept(mut data: Map<String, Value>) -> Map<String, Value> {
     for (name, value) in &mut data {
         if let Some(name) = stand_in(name) {
@@ -53,27 +52,26 @@ pub(crate) fn kept(mut data: Map<String, Value>) -> Map<String, Value> {
     data
 }
 
-/// Has everything refused from now on that would be asked at the terminal.
+/// Disables prompts: from now on they fail.
 pub(crate) fn never_ask() {
     ALONE.store(true, Ordering::Relaxed);
 }
 
-/// What a list of `name=value` arguments came to.
+/// The parsed `name=value` arguments.
 #[derive(Debug, Default)]
 pub(crate) struct Given {
-    /// The members. A name that was given several times has a list, as `vault` makes it.
+    /// The values. As in `vault`, a repeated name gives a list.
     pub(crate) members: Map<String, Value>,
-    /// The names whose values stood in the arguments themselves, where `ps` and the shell's history can see them.
+    /// The names whose values were on the command line, visible to `ps` and the shell history.
     pub(crate) exposed: Vec<String>,
     /// The names that were given without a value: `name=`, an empty file, or an empty standard input.
     pub(crate) empty: Vec<String>,
 }
 
-/// Reads the arguments in order. Members of a later object go over earlier ones, and `name=value` over those of objects.
+/// Reads the arguments in order. Later objects override earlier ones, and `name=value` overrides objects.
 ///
 /// # Errors
-/// An argument without `=`, a file that cannot be read or is no UTF-8, standard input asked for twice, JSON
-/// that is no object.
+/// An argument has no `=`, a file is unreadable or not UTF-8, standard input is used twice, or JSON is not an object.
 pub(crate) fn members(arguments: &[String]) -> Result<Given, CliError> {
     members_from(arguments, &mut read_stdin)
 }
@@ -112,7 +110,7 @@ fn members_from(arguments: &[String], stdin: &mut dyn FnMut(Option<&str>) -> Byt
             }
             value.strip_prefix('\\').filter(|rest| rest.starts_with('@')).unwrap_or(value).to_owned()
         };
-        // An unset variable prints nothing, or a line end.
+        // An unset variable expands to nothing, or to a newline.
         if text.bytes().all(|byte| matches!(byte, b'\r' | b'\n')) {
             given.empty.push(name.to_owned());
         }
@@ -124,7 +122,7 @@ fn members_from(arguments: &[String], stdin: &mut dyn FnMut(Option<&str>) -> Byt
     Ok(given)
 }
 
-/// A value to the letter.
+/// Decodes a value without trimming it.
 fn verbatim(bytes: &[u8], origin: &str) -> Result<String, CliError> {
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| {
         CliError::Usage(format!("`{origin}` is not text in UTF-8, and a value must be: encode it, with `base64`, say"))
@@ -173,10 +171,10 @@ pub(crate) fn secret(prompt: &str) -> Text {
     Ok(Zeroizing::new(line.to_owned()))
 }
 
-/// A secret with every blank that it has: typed without echo at a terminal, else all of standard input. It may be empty.
+/// Reads a secret without trimming it: typed without echo at a terminal, else all of standard input. It may be empty.
 ///
 /// # Errors
-/// Nobody may be asked, or it is no text.
+/// Prompts are disabled, or the input is not text.
 pub(crate) fn hidden(name: &str) -> Text {
     if let Some(name) = stand_in(name) {
         return Ok(name);
@@ -184,10 +182,10 @@ pub(crate) fn hidden(name: &str) -> Text {
     document::text(&read_stdin(Some(name))?, STDIN)
 }
 
-/// A secret that is being chosen: as [`secret`], but typed twice at a terminal, since nobody sees a slip.
+/// Reads a new secret like [`secret`], but twice on a terminal to catch typing errors.
 ///
 /// # Errors
-/// Nothing was given, or the second is not the first.
+/// The input is empty, or the two entries differ.
 pub(crate) fn new_secret(prompt: &str) -> Text {
     let first = secret(prompt)?;
     if io::stdin().is_terminal() && stand_in(prompt).is_none() && *secret(&format!("{prompt}, again"))? != *first {
@@ -196,12 +194,12 @@ pub(crate) fn new_secret(prompt: &str) -> Text {
     Ok(first)
 }
 
-/// Whether somebody sits at the terminal who sees a question and can answer it.
+/// Whether the user can be prompted on a terminal.
 pub(crate) fn is_attended() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal() && !ALONE.load(Ordering::Relaxed)
 }
 
-/// Whether somebody at the terminal answers `question` with `expected`. Without a terminal nobody does.
+/// Whether the user answers `question` with `expected`; false without a terminal.
 ///
 /// # Errors
 /// The terminal cannot be read.
@@ -212,7 +210,7 @@ pub(crate) fn agreed(question: &str, expected: &str) -> Result<bool, CliError> {
     Ok(line(question)? == expected)
 }
 
-/// Whether somebody at the terminal says yes.
+/// Whether the user answers yes.
 ///
 /// # Errors
 /// The terminal cannot be read.
@@ -220,7 +218,7 @@ pub(crate) fn says_yes(question: &str) -> Result<bool, CliError> {
     Ok(matches!(line(question)?.to_lowercase().as_str(), "y" | "yes"))
 }
 
-/// What somebody at the terminal answers, without the blanks around it.
+/// Prompts for a line and trims it.
 ///
 /// # Errors
 /// The terminal cannot be read.
@@ -263,7 +261,7 @@ fn read_stdin(name: Option<&str>) -> Bytes {
 fn ask(prompt: &str) -> Text {
     if ALONE.load(Ordering::Relaxed) {
         return Err(CliError::Usage(format!(
-            "nothing was given for the {prompt}, and --non-interactive forbids to ask"
+            "nothing was given for the {prompt}, and --non-interactive forbids prompting"
         )));
     }
     let _unseen = unseen::Unseen::begin();
@@ -311,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_value_is_refused_without_echoing_secrets() {
+    fn rejects_invalid_input_without_echoing_secrets() {
         for arguments in [&["a"][..], &["=b"][..], &["a=-", "-"][..], &["a=@/does/not/exist"][..]] {
             assert!(read(arguments, "{}").is_err(), "{arguments:?}");
         }
@@ -322,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_standard_input_is_pointed_out() {
+    fn reports_empty_standard_input() {
         for (stdin, is_empty) in [("", true), ("\n", true), ("\r\n", true), (" ", false)] {
             let given = read(&["password=-"], stdin).unwrap();
             assert_eq!(given.members["password"], stdin);

@@ -1,4 +1,4 @@
-//! `keyward`: one binary. This file reads the surroundings and ends with the exit code; everything between is `command`.
+//! The `keyward` binary: parses the arguments and environment, runs a `command`, and sets the exit code.
 
 mod args;
 
@@ -35,12 +35,12 @@ use crate::command::Session;
 use crate::env::Environment;
 use crate::error::CliError;
 
-/// Everything that is freed is wiped first: buffers of HTTP, TLS and JSON hold secrets, and none of them wipes by itself.
+/// Wipes memory before freeing it: HTTP, TLS and JSON buffers hold secrets and do not wipe themselves.
 #[global_allocator]
 static ALLOCATOR: keyward_crypto::memory::WipingAllocator = keyward_crypto::memory::WipingAllocator;
 
 fn main() -> ExitCode {
-    // One TLS provider for the whole process, chosen before anything can ask for it; a second call would be ours, too.
+    // Install the process-wide TLS provider before its first use. An error only means that it is already installed.
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let mut arguments = match text(std::env::args_os()) {
         Ok(arguments) => args::normalise(arguments),
@@ -68,8 +68,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The arguments as text. What is no text is refused: with other characters in its place it would name another secret, or be
-/// stored as another value.
+/// Converts the arguments to strings. Invalid UTF-8 is rejected, because a lossy conversion would name another secret
+/// or store another value.
 fn text(arguments: impl Iterator<Item = OsString>) -> Result<Vec<String>, CliError> {
     let text = |(at, argument): (usize, OsString)| {
         // Not shown: it may be a secret.

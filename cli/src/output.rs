@@ -1,4 +1,4 @@
-//! Where answers go: tables for people, JSON or YAML for programs, one bare field for pipes. Hints go to standard error.
+//! Output as tables, JSON, YAML or a single field. Hints go to standard error.
 
 mod yaml;
 
@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use crate::error::CliError;
 
-/// How answers are written.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Columns for the eye; not made for parsing.
+    /// Human-readable columns; not meant for parsing.
     Table,
     /// The server's JSON, or a JSON document.
     Json,
@@ -25,7 +25,7 @@ pub(crate) enum Format {
 /// Whether standard output or error is a terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sink {
-    /// Somebody reads along.
+    /// A terminal.
     Terminal,
     /// A pipe or a file.
     Pipe,
@@ -57,7 +57,7 @@ impl Output {
         }
     }
 
-    /// The format in force.
+    /// The current format.
     pub(crate) fn format(&self) -> Format {
         self.format
     }
@@ -72,19 +72,19 @@ impl Output {
         self.err_sink
     }
 
-    /// What goes into a pipe is written in `format` from now on.
+    /// Switches to `format` if standard output is not a terminal.
     pub(crate) fn prefer_in_pipes(&mut self, format: Format) {
         if self.out_sink == Sink::Pipe {
             self.format = format;
         }
     }
 
-    /// The field that was asked for alone.
+    /// The field selected with `-field`.
     pub(crate) fn field(&self) -> Option<&str> {
         self.field.as_deref()
     }
 
-    /// A sentence about what was done. Programs that parse the output find it on standard error.
+    /// Prints a status message; on standard error unless the format is a table.
     ///
     /// # Errors
     /// The output cannot be written.
@@ -99,11 +99,11 @@ impl Output {
 
     /// A hint on standard error.
     pub(crate) fn hint(&mut self, text: &str) {
-        // A hint that cannot be written changes nothing.
+        // Failing to write a hint is not an error.
         writeln!(self.err, "{text}").ok();
     }
 
-    /// How far a long piece of work is, in place of what was said of it before; empty when it is done. For terminals only.
+    /// Replaces the progress line on a terminal; an empty text clears it.
     pub(crate) fn progress(&mut self, text: &str) {
         if self.err_sink == Sink::Terminal {
             write!(self.err, "\r{text}\u{1b}[K").and_then(|()| self.err.flush()).ok();
@@ -119,10 +119,10 @@ impl Output {
         Ok(self.out.flush()?)
     }
 
-    /// A document: as it is for programs, as keys and values for people.
+    /// Prints a document as JSON, YAML or a key-value table.
     ///
     /// # Errors
-    /// The output cannot be written, or the asked-for field is not there.
+    /// The output cannot be written, or the selected field does not exist.
     pub(crate) fn document(&mut self, document: &Value) -> Done {
         match self.field.clone() {
             Some(field) => self.only(&field, document.get(&field)),
@@ -131,10 +131,10 @@ impl Output {
         }
     }
 
-    /// Before a command changes anything: that the asked-for field is in a document like the one that it will write.
+    /// Checks that the selected field exists in a sample of the output, before the command changes anything.
     ///
     /// # Errors
-    /// It is not.
+    /// The field does not exist.
     pub(crate) fn check_field(&self, like: &Value) -> Done {
         let Some(field) = self.field().filter(|field| like.get(field).is_none()) else { return Ok(()) };
         let names: Vec<_> = like.as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
@@ -142,7 +142,7 @@ impl Output {
         Err(CliError::Usage(format!("there is no field `{field}`; nothing was changed\nthe fields are: {names}")))
     }
 
-    /// The first member of a document for programs, ahead of the work that gives the others. [`Output::end_document`] follows.
+    /// Prints the first member of a JSON or YAML document before the others are known. [`Output::end_document`] follows.
     ///
     /// # Errors
     /// The output cannot be written.
@@ -163,7 +163,7 @@ impl Output {
         self.text(text.strip_prefix("{\n").unwrap_or(&text))
     }
 
-    /// A document for programs, `facts` for people: each on a line of its own behind its name. `-field` takes the names of both.
+    /// Prints `document` as JSON or YAML, or `facts` as one name and value per line. `-field` selects from both.
     ///
     /// # Errors
     /// As [`Output::document`].
@@ -182,7 +182,7 @@ impl Output {
         Ok(self.out.flush()?)
     }
 
-    /// A document for programs, `rows` under `headers` for people.
+    /// Prints `document` as JSON or YAML, or `rows` under `headers` as a table.
     ///
     /// # Errors
     /// As [`Output::document`].
@@ -193,8 +193,8 @@ impl Output {
         self.table(headers, rows)
     }
 
-    /// An answer in Vault's envelope. `shown` is the part that people came for, and the place where `-field` looks
-    /// first; programs get the whole envelope.
+    /// Prints a response in Vault's envelope. Tables show only `shown`, where `-field` also looks first; JSON and YAML
+    /// show the whole envelope.
     ///
     /// # Errors
     /// As [`Output::document`].
@@ -219,7 +219,7 @@ impl Output {
         Ok(())
     }
 
-    /// Writes the wrapping token if `body` is nothing else: only who opens it sees the answer.
+    /// Prints the wrapping token if the response is wrapped, and returns whether it was.
     ///
     /// # Errors
     /// As [`Output::document`].
@@ -238,10 +238,10 @@ impl Output {
         }
     }
 
-    /// One value with nothing around it; a terminal gets a line end so that the prompt stands alone.
+    /// Prints one bare value, followed by a newline only on a terminal.
     fn only(&mut self, field: &str, value: Option<&Value>) -> Done {
         let Some(value) = value else {
-            return Err(CliError::Usage(format!("there is no field `{field}` in the answer")));
+            return Err(CliError::Usage(format!("there is no field `{field}` in the response")));
         };
         match (self.format, value) {
             (Format::Table, Value::String(text)) => self.out.write_all(text.as_bytes())?,
@@ -280,7 +280,7 @@ impl Output {
     }
 
     fn table(&mut self, headers: &[&str], rows: &[Vec<String>]) -> Done {
-        // A list needs no columns, and its names keep the blanks that they end in.
+        // A single column needs no layout, and names keep their trailing spaces.
         if let [header] = headers {
             writeln!(self.out, "{header}\n{}", "-".repeat(header.len()))?;
             for name in rows.iter().flatten() {
@@ -301,14 +301,14 @@ impl Output {
     }
 }
 
-/// The document with the members of each object in the order of their names, whatever the order in which they came.
+/// The document with the keys of all objects sorted.
 fn sorted(document: &Value) -> Value {
     let mut sorted = document.clone();
     sorted.sort_all_objects();
     sorted
 }
 
-/// A value in a cell: text as it is, lists of text with commas, the rest as JSON.
+/// Formats a table cell: strings as they are, string lists in brackets, anything else as JSON.
 pub(crate) fn cell(value: &Value) -> String {
     match value {
         Value::Null => "n/a".into(),
@@ -326,7 +326,7 @@ pub(crate) fn text_cell(text: Option<&str>) -> String {
     text.map_or_else(|| cell(&Value::Null), printable)
 }
 
-/// `text` as one word of a shell.
+/// Quotes `text` as one shell word.
 pub(crate) fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,%+@=".contains(c);
     if !text.is_empty() && text.chars().all(plain) {
@@ -336,7 +336,7 @@ pub(crate) fn quoted(text: &str) -> String {
     }
 }
 
-/// The names under which `-field` finds tokens, and `data` for all that is shown.
+/// Resolves the `-field` names of tokens and wrapping tokens, and `data` for all of `shown`.
 fn envelope_field(body: &Value, shown: &Value, field: &str) -> Option<Value> {
     let (auth, wrap) = (&body["auth"], &body["wrap_info"]);
     let value = match field {
@@ -387,7 +387,7 @@ fn wrapping_rows(wrap: &Value) -> Value {
     Value::Array(rows)
 }
 
-/// Seconds as people read them: `768h`, `1h30m`, `45s`; no end is `∞`.
+/// Formats seconds as `768h`, `1h30m` or `45s`; 0 is `∞`.
 pub(crate) fn duration(seconds: u64) -> String {
     if seconds == 0 {
         return "∞".into();
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn one_answer_in_every_form() {
+    fn prints_response_in_every_format() {
         let body = json!({"data": {"user": "app", "port": 5432}, "auth": null, "wrap_info": null, "warnings": null});
         let (_, table) = rendered(Format::Table, None, Sink::Pipe, &body);
         assert_eq!(table, "Key     Value\n---     -----\nport    5432\nuser    app\n");
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_value_cannot_steer_the_terminal() {
+    fn escapes_terminal_control_characters() {
         assert_eq!(cell(&json!("\u{1b}[2Jx\ny")), "\\u{1b}[2Jx\ny");
     }
 }

@@ -1,4 +1,4 @@
-//! The name that the binary was called by. As `vault` or `bao` it stands in for those programs.
+//! The name that the binary was invoked as. As `vault` or `bao`, it is a drop-in replacement for those programs.
 
 use std::path::Path;
 
@@ -34,8 +34,8 @@ impl Program {
         program
     }
 
-    /// The prefixes of its variables, the strongest first. A script that sets `VAULT_ADDR` for `vault` must not reach the
-    /// server that the user's `KEYWARD_ADDR` names.
+    /// The prefixes of its variables, highest priority first. A script that sets `VAULT_ADDR` for `vault` must not
+    /// reach the server in the user's `KEYWARD_ADDR`.
     pub(crate) fn prefixes(self) -> &'static [&'static str] {
         match self {
             Self::Keyward => &["KEYWARD_", "BAO_", "VAULT_"],
@@ -58,7 +58,7 @@ impl Program {
         }
     }
 
-    /// Scripts take the second word for the version, and choose features by it.
+    /// The version line. Scripts parse the second word as the version and select features by it.
     pub(crate) fn compatible_version(self) -> String {
         format!("{} v{API_VERSION} (Keyward {VERSION})", self.product())
     }

@@ -1,14 +1,14 @@
-//! The rule of a policy that lets a request through.
+//! The ACL policy rule that a request needs.
 
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::Form;
 use serde_json::Value;
 
-/// What the server demands `sudo` for by itself, beside the paths that [`keyward_policy::needs_sudo`] knows.
+/// Paths whose handlers require `sudo`, in addition to those of [`keyward_policy::needs_sudo`].
 const SUDO_IN_HANDLER: [&str; 3] = ["sys/seal", "sys/step-down", "auth/token/revoke-orphan"];
 
-/// The capabilities that `method` needs on `path`. A first write needs `create`, later ones `update`; which of them it was
-/// the caller must not learn, so both are named.
+/// The capabilities that `method` needs on `path`. A first write needs `create` and later ones `update`; both are
+/// listed so as not to reveal which applies.
 pub(crate) fn capabilities(method: &str, path: &str) -> Vec<&'static str> {
     let mut needed = match method {
         "GET" => vec!["read"],
@@ -36,8 +36,7 @@ pub(crate) fn line_with_sudo(method: &str, path: &str) -> String {
     if line.contains("\"sudo\"") { line } else { line.replace("] }", ", \"sudo\"] }") }
 }
 
-/// The rules that a request of a native endpoint needs: policies know secrets by the paths that Vault has. `None` for other
-/// endpoints.
+/// The rules for a request to a native endpoint, expressed in Vault's paths. `None` for other endpoints.
 pub(crate) fn native(method: &str, path: &str, body: Option<&Value>) -> Option<String> {
     const POLICIES: &str = "sys/authz/policies";
     let secret = |body: &Value| {
@@ -49,7 +48,7 @@ pub(crate) fn native(method: &str, path: &str, body: Option<&Value>) -> Option<S
         "grants" if method == "POST" => secret(body),
         "secrets/read" => secret(body),
         "grants/batch" => body["items"].as_array()?.iter().map(secret).collect(),
-        "events" => Some("# changes of what one may read need no rule\n".to_owned()),
+        "events" => Some("# events for readable secrets need no rule\n".to_owned()),
         _ if path == "grants" || path.starts_with("grants/") => Some("# grants of one's own need no rule\n".to_owned()),
         "policies/explain" | "policies/who-can" | "policies/validate" => Some(block("GET", POLICIES)),
         _ if path.starts_with("policies/") && method == "GET" => Some(block("GET", POLICIES)),
@@ -60,7 +59,7 @@ pub(crate) fn native(method: &str, path: &str, body: Option<&Value>) -> Option<S
     }
 }
 
-/// The rule as it stands in a file.
+/// The rule as a multi-line block.
 pub(crate) fn block(method: &str, path: &str) -> String {
     format!("path {} {{\n  capabilities = [{}]\n}}\n", quoted(path), words(method, path))
 }
@@ -80,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn native_endpoints_are_known_by_the_paths_that_policies_have() {
+    fn maps_native_endpoints_to_policy_paths() {
         let uri = |name: &str| json!({"uri": format!("keyward+kv2://secret/{name}")});
         for (method, path, body, paths) in [
             ("POST", "grants", uri("my%20app#k"), &["secret/data/my app"][..]),
@@ -97,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_one_that_the_parser_takes_and_names_sudo() {
+    fn rules_parse_and_include_sudo() {
         for (method, path, expected) in [
             ("GET", "secret/data/app", &["read"][..]),
             ("PUT", "secret/data/a\"b\\c", &["create", "update"]),

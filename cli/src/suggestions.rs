@@ -1,8 +1,8 @@
-//! What somebody meant who typed a command that does not exist: the names that other tools have for the same thing.
+//! Suggestions for unknown commands, based on the names that other tools use.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-/// Words for the same thing. Which of them is a command differs from place to place.
+/// Groups of synonyms. Which of them is a command depends on the parent command.
 const SAME: [&[&str]; 10] = [
     &["get", "read", "lookup", "show", "info", "cat", "view", "fetch"],
     &["put", "write", "enable", "create", "set", "add", "new", "store", "save", "mount"],
@@ -66,7 +66,7 @@ fn tip(root: &clap::Command, arguments: &[String], word: &str) -> Option<String>
     if place.get_name() != root.get_name() {
         return meant(place).map(|name| format!("did you mean `{path} {name}`?"));
     }
-    // At the top a word alone is most often about secrets, else about what has a command of this name.
+    // At the top level, prefer `kv`, then any command with a subcommand of this name.
     let kv = root.find_subcommand("kv")?;
     let inner = root.get_subcommands().find(|inner| has(inner, word));
     let found = if has(kv, word) { Some(("kv", word)) } else { inner.map(|inner| (inner.get_name(), word)) };

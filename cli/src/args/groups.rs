@@ -1,4 +1,4 @@
-//! The commands by what they are about, as `keyward -help` shows them.
+//! Grouping of the subcommands in `keyward -help`.
 
 use std::fmt::Write as _;
 
@@ -7,13 +7,13 @@ use clap::Command;
 /// Headings, and the commands below each.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Secrets", &["kv", "alias", "grant", "unwrap", "watch", "run", "agent"]),
-    ("Who may do what", &["login", "token", "policy", "authz", "auth", "lease", "print"]),
-    ("The server", &["server", "status", "doctor", "secrets", "migrate", "operator", "audit", "bench"]),
-    ("Any path of the API", &["read", "write", "list", "delete", "path-help"]),
-    ("This program", &["completion", "version"]),
+    ("Access control", &["login", "token", "policy", "authz", "auth", "lease", "print"]),
+    ("Server", &["server", "status", "doctor", "secrets", "migrate", "operator", "audit", "bench"]),
+    ("Generic API access", &["read", "write", "list", "delete", "path-help"]),
+    ("Other", &["completion", "version"]),
 ];
 
-/// The same command, whose help has its commands in groups.
+/// Sets a help template that lists the subcommands in groups.
 pub(super) fn grouped(command: Command) -> Command {
     let width = command
         .get_subcommands()

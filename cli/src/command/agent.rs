@@ -1,4 +1,4 @@
-//! `agent`: a client that stays. It takes the configuration of Vault's and OpenBao's agent.
+//! `agent`: a long-running client that accepts the configuration of Vault Agent and OpenBao Agent.
 
 use std::path::PathBuf;
 
@@ -16,10 +16,10 @@ use crate::error::{CliError, explain};
     after_help = "The configuration is that of Vault Agent:\n\n  vault { address = \"https://keyward.example:8200\" }\n  auto_auth {\n    method \"approle\" {\n      config = { role_id_file_path = \"role-id\", secret_id_file_path = \"secret-id\" }\n    }\n  }\n  template {\n    destination = \"/run/app/password\"\n    contents    = \"{{ with secret \\\"secret/app/db\\\" }}{{ .Data.data.password }}{{ end }}\"\n  }"
 )]
 pub(crate) struct Arguments {
-    /// A configuration in HCL or JSON, or a folder of .hcl and .json files; may be given more than once
+    /// Configuration file in HCL or JSON, or a directory of .hcl and .json files; may be repeated
     #[arg(long, value_name = "PATH", required = true)]
     config: Vec<PathBuf>,
-    /// End when the token and all templates are written
+    /// Exit once the token and all templates are written
     #[arg(long)]
     exit_after_auth: bool,
     /// trace, debug, info, warn or error [env: KEYWARD_LOG_LEVEL]

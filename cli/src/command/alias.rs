@@ -1,7 +1,7 @@
 //! `alias`: names that point to one version of a secret.
 //!
-//! `current` is what readers get, `previous` follows it, `next` and others are set by people. A pointer moves only if it
-//! still points where the mover believes: of two who move it at the same time, one is refused.
+//! Readers get `current`, `previous` follows it, and users set `next` and custom aliases. Moving an alias is a
+//! compare-and-set: of two concurrent moves, one fails.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::Session;
 use super::kv::Name;
 use crate::error::CliError;
 
-/// What to do with aliases.
+/// The `alias` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Show which version an alias points to
@@ -35,7 +35,7 @@ pub(crate) struct Get {
     alias: String,
 }
 
-/// Where an alias is to point.
+/// Arguments of `alias set`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  keyward alias set secret/app/db current 3 -from=2\n  keyward alias set secret/app/db canary 4 -from=none"
@@ -47,8 +47,8 @@ pub(crate) struct Set {
     alias: String,
     /// The version to point to
     version: u64,
-    /// Refuse unless the alias points to this version now; `none` if it must not exist yet. Without this, what the alias
-    /// points to is looked up first
+    /// Fail unless the alias currently points to this version; `none` if it must not exist yet [default: its current
+    /// version]
     #[arg(long, value_name = "VERSION", value_parser = parse_from)]
     from: Option<From>,
 }
@@ -59,10 +59,10 @@ enum From {
     Version(u64),
 }
 
-/// Runs one of them.
+/// Runs an `alias` subcommand.
 ///
 /// # Errors
-/// Refused, absent, or moved by somebody else in between.
+/// The request fails, the alias does not exist, or it was moved concurrently.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::Get(arguments) => get(session, arguments),
@@ -79,7 +79,7 @@ fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError> {
     let Some(version) = aliases(&body).remove(alias) else {
         return Err(CliError::Absent(
             format!("`{name}` has no alias `{alias}`"),
-            Some(format!("those there are: `keyward alias list {name}`")),
+            Some(format!("list them: `keyward alias list {name}`")),
         ));
     };
     session.output.rows(
@@ -94,7 +94,7 @@ fn list(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let (path, _) = paths(&client, name)?;
     let body = fetch(&client, &path)?;
     let mut pairs: Vec<_> = aliases(&body).into_iter().collect();
-    // Those of the system first, in the order of their life.
+    // Built-in aliases first, in lifecycle order.
     let rank = |alias: &str| ["next", "current", "previous"].iter().position(|known| *known == alias).unwrap_or(3);
     pairs.sort_by(|(a, _), (b, _)| rank(a).cmp(&rank(b)).then(a.cmp(b)));
     let rows: Vec<_> = pairs.iter().map(|(alias, version)| vec![alias.clone(), version.to_string()]).collect();
@@ -130,7 +130,7 @@ fn fetch(client: &Client, path: &str) -> Result<Value, CliError> {
     }
 }
 
-/// The answer with or without Vault's envelope around it.
+/// The payload of a response, with or without Vault's envelope.
 fn unwrapped(body: &Value) -> &Value {
     if body["data"].is_object() { &body["data"] } else { body }
 }

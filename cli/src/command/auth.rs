@@ -1,4 +1,4 @@
-//! `auth`: the methods by which callers log in.
+//! `auth`: management of auth methods.
 
 use clap::{Args, Subcommand};
 use keyward_api::decode;
@@ -12,79 +12,79 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::text_cell;
 
-/// What to do with login methods.
+/// The `auth` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Show all login methods
+    /// List the enabled auth methods
     List(List),
-    /// Add a login method
+    /// Enable an auth method
     Enable(Enable),
-    /// Take a login method away, with its users or roles and all tokens made by it
+    /// Disable an auth method, deleting its users or roles and revoking its tokens
     Disable(Disable),
-    /// Change a login method's settings
+    /// Change the settings of an auth method
     Tune(Tune),
-    /// Mount a login method under another path
+    /// Move an auth method to another path
     Move(Move),
-    /// Show how to log in by a method
+    /// Show how to log in with an auth method
     Help(Help),
 }
 
-/// How much to show.
+/// Arguments of `auth list`.
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Show settings, too
+    /// Also show settings
     #[arg(long)]
     detailed: bool,
 }
 
-/// Settings that a method is given or that change.
+/// Settings shared by `auth enable` and `auth tune`.
 #[derive(Args, Debug)]
 pub(crate) struct Settings {
-    /// What it is for
+    /// Description of the auth method
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// How long tokens last if nobody says otherwise
+    /// Default token TTL
     #[arg(long, value_name = "DURATION")]
     default_lease_ttl: Option<String>,
-    /// How long tokens last at most
+    /// Maximum token TTL
     #[arg(long, value_name = "DURATION")]
     max_lease_ttl: Option<String>,
-    /// `unauth` shows the method to everyone, `hidden` to those who may use it
+    /// `unauth` lists the method for unauthenticated clients; `hidden` only for those with access
     #[arg(long, value_name = "WHO")]
     listing_visibility: Option<String>,
-    /// The tokens it makes: `default-service`, `default-batch`, `service` or `batch`
+    /// Type of token to issue: `default-service`, `default-batch`, `service` or `batch`
     #[arg(long, value_name = "TYPE")]
     token_type: Option<String>,
-    /// An option of the method, `name=value`; may be given more than once
+    /// An option of the method, `name=value`; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     options: Vec<String>,
-    /// A member of requests that the audit shows in clear; may be given more than once
+    /// Request field that the audit log records in plaintext; may be repeated
     #[arg(long, value_name = "NAME")]
     audit_non_hmac_request_keys: Vec<String>,
-    /// A member of answers that the audit shows in clear; may be given more than once
+    /// Response field that the audit log records in plaintext; may be repeated
     #[arg(long, value_name = "NAME")]
     audit_non_hmac_response_keys: Vec<String>,
-    /// A header that the method gets to see; may be given more than once
+    /// Request header to pass to the method; may be repeated
     #[arg(long, value_name = "NAME")]
     passthrough_request_headers: Vec<String>,
-    /// A header that the method may answer with; may be given more than once
+    /// Response header that the method may set; may be repeated
     #[arg(long, value_name = "NAME")]
     allowed_response_headers: Vec<String>,
 }
 
-/// When somebody who gives wrong secrets has to wait.
+/// User lockout settings.
 #[derive(Args, Debug)]
 pub(crate) struct Lockout {
-    /// How many wrong secrets in a row lock a user
+    /// Number of consecutive failed logins that locks a user out
     #[arg(long, value_name = "NUMBER")]
     user_lockout_threshold: Option<u64>,
     /// How long a user stays locked
     #[arg(long, value_name = "DURATION")]
     user_lockout_duration: Option<String>,
-    /// After which time wrong secrets are forgotten
+    /// Time after which the count of failed logins is reset
     #[arg(long, value_name = "DURATION")]
     user_lockout_counter_reset_duration: Option<String>,
-    /// Lock nobody
+    /// Disable user lockout
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     user_lockout_disable: Option<bool>,
 }
@@ -95,22 +95,22 @@ pub(crate) struct Lockout {
 pub(crate) struct Enable {
     #[command(flatten)]
     settings: Settings,
-    /// Where; without it, at the method's own name
+    /// Mount path [default: the method's name]
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
-    /// Keep it out of replication between clusters
+    /// Exclude the mount from replication between clusters
     #[arg(long)]
     local: bool,
     /// The method: `userpass`, `approle`, …
     method: String,
 }
 
-/// A method to take away.
+/// Arguments of `auth disable`.
 #[derive(Args, Debug)]
 pub(crate) struct Disable {
-    /// Where it is mounted
+    /// The mount path
     path: String,
-    /// Do not ask first; without a terminal nobody is asked
+    /// Skip the confirmation, which is only requested on a terminal
     #[arg(long)]
     yes: bool,
 }
@@ -122,30 +122,30 @@ pub(crate) struct Tune {
     settings: Settings,
     #[command(flatten)]
     lockout: Lockout,
-    /// Where it is mounted
+    /// The mount path
     path: String,
 }
 
-/// From where to where.
+/// Arguments of `auth move`.
 #[derive(Args, Debug)]
 pub(crate) struct Move {
-    /// Where it is mounted
+    /// The current mount path
     from: String,
-    /// Where it shall be mounted
+    /// The new mount path
     to: String,
 }
 
-/// Which method.
+/// Arguments of `auth help`.
 #[derive(Args, Debug)]
 pub(crate) struct Help {
-    /// A method, or where one is mounted; without it, all that the command knows
+    /// A method or its mount path; omit it to list the known methods
     method: Option<String>,
 }
 
-/// Runs one of them.
+/// Runs an `auth` subcommand.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
         Command::List(arguments) => list(session, &arguments),
@@ -153,7 +153,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
         Command::Disable(Disable { path, yes }) => {
             let (path, client) = (place(&path)?, session.client()?.plain());
             if !yes {
-                let loss = "goes with all who log in by it, and the tokens that it made end";
+                let loss = "will be removed with its users and roles, and its tokens will be revoked";
                 mount::agree(session, &client, "sys/auth", path, loss)?;
             }
             client.send(Method::Delete, &format!("sys/auth/{path}"), &[], None)?;
@@ -185,10 +185,10 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
     }
 }
 
-/// Where a method is mounted, below `auth/`: `userpass` for `userpass/` and `auth/userpass/`, too.
+/// Normalises a mount path below `auth/`: `userpass/` and `auth/userpass/` become `userpass`.
 ///
 /// # Errors
-/// Nothing is left, as of a variable that was never set.
+/// The path is empty, for example because a shell variable was unset.
 pub(crate) fn place(path: &str) -> Result<&str, CliError> {
     let around = |c| matches!(c, '/' | '\r' | '\n');
     let path = match path.trim_matches(around) {
@@ -268,12 +268,12 @@ fn help(session: &mut Session, method: Option<&str>) -> Result<(), CliError> {
             session.output.text(&here)
         }
         Some((kind, None)) => Err(CliError::Absent(
-            format!("nothing is known here about the method `{kind}`"),
-            Some(format!("what the server says: keyward path-help auth/{path}")),
+            format!("no built-in help for the method `{kind}`"),
+            Some(format!("ask the server: keyward path-help auth/{path}")),
         )),
         None => Err(CliError::Absent(
             format!("there is no login method `{word}`"),
-            Some("see what there is: keyward auth list".into()),
+            Some("list them: keyward auth list".into()),
         )),
     }
 }
@@ -291,7 +291,7 @@ fn put(members: &mut Map<String, Value>, name: &str, value: Option<&str>) {
 }
 
 impl Settings {
-    /// The `config` of a mount: only what was given.
+    /// The `config` of a mount, with only the given settings.
     fn config(&self) -> Map<String, Value> {
         let mut config = Map::new();
         for (name, value) in [
@@ -317,7 +317,7 @@ impl Settings {
 }
 
 impl Lockout {
-    /// Only what was given. The server wants the number as text.
+    /// The given lockout settings. The server expects the threshold as a string.
     fn config(&self) -> Map<String, Value> {
         let mut config = Map::new();
         let threshold = self.user_lockout_threshold.map(|number| number.to_string());

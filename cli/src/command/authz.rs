@@ -1,4 +1,4 @@
-//! `authz`: who may do what with a secret, why, and the rules that say so beside ACL policies.
+//! `authz`: explanations of access decisions, and the authorisation rules that complement ACL policies.
 
 mod explain;
 
@@ -11,22 +11,22 @@ use clap::Subcommand;
 use super::{Session, secret};
 use crate::error::CliError;
 
-/// What to ask or to change.
+/// The `authz` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Say why somebody may or may not use a secret, or why something was refused
+    /// Explain why a subject may or may not use a secret, or why a request was denied
     Explain(explain::Explain),
     /// Show who may use a secret
     WhoCan(who_can::WhoCan),
-    /// Rules about secrets: list, read, check, write, activate, roll back
+    /// Manage authorisation rules: list, read, check, write, activate, roll back
     #[command(subcommand)]
     Policy(policy::Command),
 }
 
-/// Runs one of them.
+/// Runs an `authz` subcommand.
 ///
 /// # Errors
-/// Refused, absent, or arguments that cannot be used.
+/// The arguments are invalid, the request fails, or the item does not exist.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::Explain(arguments) => explain::run(session, arguments),

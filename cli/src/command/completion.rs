@@ -1,4 +1,4 @@
-//! `completion`: scripts for the shells, made from the command line's own description.
+//! `completion`: shell completion scripts, generated from the argument definitions.
 
 use clap::CommandFactory as _;
 
@@ -6,7 +6,7 @@ use super::Session;
 use crate::args::Cli;
 use crate::error::CliError;
 
-/// For which shell.
+/// Arguments of `completion`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:\n  keyward completion bash > ~/.local/share/bash-completion/completions/keyward")]
 pub(crate) struct Arguments {

@@ -1,4 +1,4 @@
-//! `read`, `write`, `list`, `delete`, `unwrap`: any path of the API, for what has no command of its own.
+//! `read`, `write`, `list`, `delete` and `unwrap`: generic access to any API path.
 
 use keyward_model::Secret;
 use keyward_sdk::Method;
@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
 
-/// Which path to read.
+/// Arguments of `read`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Read {
     /// The path below /v1/
@@ -18,7 +18,7 @@ pub(crate) struct Read {
     parameters: Vec<String>,
 }
 
-/// What to write where.
+/// Arguments of `write`.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Examples:\n  keyward write auth/userpass/users/ann password=- token_policies=app\n  keyward write -force sys/rotate"
@@ -33,14 +33,14 @@ pub(crate) struct Write {
     data: Vec<String>,
 }
 
-/// Which path to list.
+/// Arguments of `list`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct List {
     /// The path below /v1/
     path: String,
 }
 
-/// Which path to delete.
+/// Arguments of `delete`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Delete {
     /// The path below /v1/
@@ -49,20 +49,20 @@ pub(crate) struct Delete {
     parameters: Vec<String>,
 }
 
-/// Which wrapping token to open.
+/// Arguments of `unwrap`.
 #[derive(clap::Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward unwrap -              (the wrapping token on standard input)\n  KEYWARD_TOKEN=… keyward unwrap (the wrapping token as one's own)"
+    after_help = "Examples:\n  keyward unwrap -              (the wrapping token on standard input)\n  KEYWARD_TOKEN=… keyward unwrap (the wrapping token as the client token)"
 )]
 pub(crate) struct Unwrap {
-    /// The wrapping token, or `-` for standard input; without it, our own token is the wrapping token
+    /// The wrapping token, or `-` for standard input [default: your token]
     token: Option<String>,
 }
 
 /// `read`.
 ///
 /// # Errors
-/// Refused, or nothing there.
+/// The request fails, or the path does not exist.
 pub(crate) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let parameters = query(&arguments.parameters)?;
@@ -76,7 +76,7 @@ pub(crate) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliErr
 /// `write`.
 ///
 /// # Errors
-/// Refused, or no data and no `-force`.
+/// The request fails, or there is neither data nor `-force`.
 pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliError> {
     if arguments.data.is_empty() && !arguments.force {
         return Err(CliError::Usage(
@@ -85,13 +85,13 @@ pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     }
     let path = trim(&arguments.path);
     let mut given = input::members(&arguments.data)?;
-    // Nobody can type a line end at a login: it comes from `echo`, or from an editor.
+    // A trailing newline cannot be typed at a login prompt; it comes from `echo` or an editor.
     if path.starts_with("auth/")
         && let Some(Value::String(password)) = given.members.get_mut("password")
     {
         password.truncate(password.trim_end_matches(['\r', '\n']).len());
     }
-    // This path has no other answer than a wrapped one; `vault` names the same time.
+    // This path always wraps its response; `vault` uses the same default TTL.
     if path == "sys/wrapping/wrap" && session.env.find("WRAP_TTL").is_none() {
         session.global.wrap_ttl.get_or_insert_with(|| "5m".into());
     }
@@ -105,7 +105,7 @@ pub(crate) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
 /// `list`.
 ///
 /// # Errors
-/// Refused, or nothing there.
+/// The request fails, or the path does not exist.
 pub(crate) fn list(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let client = session.client()?;
@@ -115,7 +115,7 @@ pub(crate) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 /// Lists `path` and writes the keys; for programs, as an array.
 ///
 /// # Errors
-/// Refused, or nothing there.
+/// The request fails, or the path does not exist.
 pub(crate) fn keys(session: &mut Session, client: &keyward_sdk::Client, path: &str) -> Result<(), CliError> {
     let answer = client.send(Method::List, path, &[], None)?;
     let body = answer.map_or(Value::Null, |answer| answer.body);
@@ -124,7 +124,7 @@ pub(crate) fn keys(session: &mut Session, client: &keyward_sdk::Client, path: &s
     }
     session.output.warnings(&body);
     let Some(keys) = body["data"]["keys"].as_array().filter(|keys| !keys.is_empty()) else {
-        // What parses the output gets a document, as from `vault`.
+        // Like `vault`, print an empty document for scripts.
         if session.output.format() != Format::Table && session.output.field().is_none() {
             session.output.document(&Value::Object(Map::new()))?;
         }
@@ -137,7 +137,7 @@ pub(crate) fn keys(session: &mut Session, client: &keyward_sdk::Client, path: &s
 /// `delete`.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let parameters = query(&arguments.parameters)?;
@@ -151,7 +151,7 @@ pub(crate) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
 /// `unwrap`.
 ///
 /// # Errors
-/// Refused: a wrapping token opens once.
+/// The request fails, for example because the token was already used.
 pub(crate) fn unwrap(session: &mut Session, arguments: &Unwrap) -> Result<(), CliError> {
     let wrapping = match arguments.token.as_deref() {
         None => None,
@@ -159,7 +159,7 @@ pub(crate) fn unwrap(session: &mut Session, arguments: &Unwrap) -> Result<(), Cl
         Some(token) => Some(Secret::new(token.to_owned())),
     };
     let own = session.env.token()?.map(|token| token.value);
-    // Without a token of our own, the wrapping token is the caller.
+    // Without a client token, authenticate with the wrapping token.
     let (caller, body) = match (own, wrapping) {
         (Some(own), Some(wrapping)) => {
             (Some(own), Value::Object(Map::from_iter([("token".to_owned(), wrapping.expose().as_str().into())])))
@@ -168,13 +168,13 @@ pub(crate) fn unwrap(session: &mut Session, arguments: &Unwrap) -> Result<(), Cl
     };
     let answer = session.client_with(caller)?.put("sys/wrapping/unwrap", &body)?;
     if answer.body.is_null() {
-        return session.output.say("the wrapped answer was empty");
+        return session.output.say("the wrapped response was empty");
     }
     show(session, &answer.body)
 }
 
-/// Writes an answer: its data, token or wrapping token. A bare answer (that of `sys/health`, say) gets the envelope that
-/// programs written for `vault` expect; its members stay outside of it, too.
+/// Prints the data, token or wrapping token of a response. A bare response, such as that of `sys/health`, gets the
+/// envelope that scripts written for `vault` expect; its fields also stay at the top level.
 pub(crate) fn show(session: &mut Session, body: &Value) -> Result<(), CliError> {
     if body.get("request_id").is_some() {
         return session.output.envelope(body, &body["data"]);

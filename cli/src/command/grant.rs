@@ -1,5 +1,5 @@
-//! `grant`: a secret for one purpose, a number of uses and a while. The server decides once and counts each use; the handle that
-//! permits them stays in a file of this user.
+//! `grant`: access to a secret limited by purpose, uses and time. The server authorises once and counts each use; the
+//! grant's handle is stored in a file private to the user.
 
 mod create;
 
@@ -19,35 +19,35 @@ use keyward_wire::duration;
 use super::{Session, secret};
 use crate::error::CliError;
 
-/// What to do with grants.
+/// The `grant` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Ask for a grant: for one purpose, a number of uses, a while
+    /// Request a grant, limited by purpose, uses and time
     Create(create::Create),
-    /// Read a secret by a grant; this takes one use
+    /// Read a secret with a grant, consuming one use
     Read(read::Read),
-    /// List our grants
+    /// List your grants
     List(manage::List),
-    /// Show what is known about a grant
+    /// Show the details of a grant
     Show(manage::Which),
-    /// Have a new grant in the place of one that may be renewed
+    /// Replace a renewable grant with a new one
     Renew(manage::Which),
-    /// End grants: one, those for a secret, all of ours, or those of others
+    /// Revoke grants by ID, secret or subject
     Revoke(manage::Revoke),
 }
 
-/// What a grant is for.
+/// The `-purpose` flag.
 #[derive(Args, Debug)]
 pub(crate) struct Purpose {
-    /// What the secret is needed for; rules may ask for it, and the audit trail has it
+    /// Why the secret is needed; rules may require it, and the audit log records it
     #[arg(long, value_name = "WORD")]
     purpose: Option<String>,
 }
 
-/// Runs one of them.
+/// Runs a `grant` subcommand.
 ///
 /// # Errors
-/// Refused, absent, or arguments that cannot be used.
+/// The arguments are invalid, the request fails, or the grant does not exist.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::Create(arguments) => create::run(session, arguments),

@@ -1,4 +1,4 @@
-//! `kv`: secrets by mount and path, whichever version of the engine the mount has.
+//! `kv`: secrets by mount and path, for both versions of the KV engine.
 
 mod value;
 
@@ -17,20 +17,20 @@ use serde_json::json;
 use super::{Session, generic};
 use crate::error::CliError;
 
-/// What to do with a secret.
+/// The `kv` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Write a new version
     Put(value::Put),
     /// Read a version: the current one, or by number or alias
     Get(value::Get),
-    /// Change some members of the current version, keep the others
+    /// Change some keys of the current version and keep the others
     Patch(value::Patch),
-    /// Delete the current version, or those named; `undelete` brings them back
+    /// Delete the current or the given versions; `undelete` restores them
     Delete(versions::Delete),
-    /// Bring deleted versions back
+    /// Restore deleted versions
     Undelete(versions::Several),
-    /// Remove versions for good
+    /// Permanently remove versions
     Destroy(versions::Several),
     /// Write an older version again, as the newest
     Rollback(versions::Rollback),
@@ -38,31 +38,31 @@ pub(crate) enum Command {
     List(List),
     /// Find secrets by a part of their name, or by labels
     Search(search::Search),
-    /// Copy a secret, or a folder, to another place or mount
+    /// Copy a secret or a folder to another path or mount
     Copy(copy::Copy),
-    /// The same, and delete it at the old place; `undelete` brings it back
+    /// Move a secret or a folder; `undelete` restores the source
     Move(copy::Way),
-    /// What is known about a secret: its versions, its settings
+    /// Manage the metadata of a secret: its versions and settings
     #[command(subcommand)]
     Metadata(metadata::Command),
-    /// Give a mount of version 1 the versions of version 2
+    /// Upgrade a KV mount from version 1 to version 2
     EnableVersioning(EnableVersioning),
 }
 
-/// A secret's name, and its mount if that is said apart.
+/// A secret's name, with an optional separate mount.
 #[derive(Args, Debug)]
 pub(crate) struct Name {
-    /// The mount; without it, the path begins with it
+    /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]
     mount: Option<String>,
     /// The secret, as `mount/path`; without `data/` in between
     path: String,
 }
 
-/// Where to list.
+/// Arguments of `kv list`.
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// The mount; without it, the path begins with it
+    /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]
     mount: Option<String>,
     /// The folder, as `mount/path`
@@ -70,17 +70,17 @@ pub(crate) struct List {
     path: String,
 }
 
-/// Which mount to give versions.
+/// Arguments of `kv enable-versioning`.
 #[derive(Args, Debug)]
 pub(crate) struct EnableVersioning {
     /// The mount
     mount: String,
 }
 
-/// Runs one of them.
+/// Runs a `kv` subcommand.
 ///
 /// # Errors
-/// Refused, absent, or arguments that cannot be used.
+/// The arguments are invalid, the request fails, or the secret does not exist.
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
         Command::Put(arguments) => value::put(session, &arguments),

@@ -1,4 +1,4 @@
-//! `lease`: how long a secret lasts that a server made for one caller.
+//! `lease`: look-up, renewal and revocation of leases.
 
 use clap::{Args, Subcommand};
 use keyward_sdk::{Error, Refusal};
@@ -7,54 +7,54 @@ use serde_json::{Value, json};
 use super::{Session, trim};
 use crate::error::CliError;
 
-/// What to do with leases.
+/// The `lease` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Show what is known about a lease
+    /// Show the details of a lease
     Lookup(Which),
-    /// Make a lease last longer
+    /// Renew a lease
     Renew(Renew),
-    /// End a lease, or all below a prefix, with the tokens or secrets that belong to them
+    /// Revoke a lease, or all leases below a prefix, with their tokens or secrets
     Revoke(Revoke),
 }
 
 /// A lease.
 #[derive(Args, Debug)]
 pub(crate) struct Which {
-    /// Its id, as `keyward list sys/leases/lookup/PREFIX` shows it, with the prefix
+    /// The lease ID: PREFIX followed by a key from `keyward list sys/leases/lookup/PREFIX`
     id: String,
 }
 
-/// A lease and for how long.
+/// Arguments of `lease renew`.
 #[derive(Args, Debug)]
 pub(crate) struct Renew {
-    /// For how long from now
+    /// Requested TTL, counted from now
     #[arg(long, short, value_name = "DURATION")]
     increment: Option<String>,
-    /// Its id, as `keyward list sys/leases/lookup/PREFIX` shows it, with the prefix
+    /// The lease ID: PREFIX followed by a key from `keyward list sys/leases/lookup/PREFIX`
     id: String,
 }
 
-/// What to end.
+/// Arguments of `lease revoke`.
 #[derive(Args, Debug)]
 pub(crate) struct Revoke {
-    /// End all leases whose ids begin with this
+    /// Treat the ID as a prefix and revoke all matching leases
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     prefix: Option<bool>,
-    /// Forget the leases also where the secrets behind them cannot be ended
+    /// Remove the leases even if their secrets cannot be revoked
     #[arg(long, short, requires = "prefix")]
     force: bool,
-    /// Come back when it is done, not when it is taken on
+    /// Wait for the revocation to finish instead of queueing it
     #[arg(long)]
     sync: bool,
-    /// The id, or what the ids begin with
+    /// The lease ID or prefix
     id: String,
 }
 
-/// Runs one of them.
+/// Runs a `lease` subcommand.
 ///
 /// # Errors
-/// Refused, or a server without leases.
+/// The request fails, or the server has no leases.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::Lookup(Which { id }) => {
@@ -92,13 +92,13 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     }
 }
 
-/// A server that makes no secrets of its own has no such paths.
+/// Sends a lease request. A 404 means that the server does not support leases.
 fn put(session: &Session, path: &str, body: &Value) -> Result<Value, CliError> {
     match session.client()?.put(path, body) {
         Ok(answer) => Ok(answer.body),
         Err(Error::Refused(Refusal { status: 404, .. })) => Err(CliError::Absent(
-            "this server has no leases: what is kept in it lasts until somebody deletes it".into(),
-            Some("a token's time: `keyward token lookup`, `renew`, `revoke`".into()),
+            "this server has no leases: its secrets remain until they are deleted".into(),
+            Some("for token TTLs: `keyward token lookup`, `renew`, `revoke`".into()),
         )),
         Err(other) => Err(other.into()),
     }

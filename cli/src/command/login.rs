@@ -1,4 +1,4 @@
-//! `login`: a token for the commands that follow, kept in `~/.keyward-token` for its owner alone.
+//! `login`: obtains a token and stores it in `~/.keyward-token` with owner-only permissions.
 
 pub(crate) mod method;
 
@@ -19,35 +19,36 @@ use super::Session;
 use crate::error::CliError;
 use crate::input;
 
-/// How to log in.
+/// Arguments of `login`.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Examples:\n  keyward login                                    (asks for a token)\n  keyward login -method=userpass username=ann      (asks for the password)\n  keyward login -method=approle role_id=ID          (asks for the secret id)\n  keyward login -method=approle role_id=@FILE secret_id=@FILE\n  keyward login -method=oidc                       (opens the browser)\n  keyward login -method=jwt role=ci jwt=@FILE\n  keyward login -method=kubernetes role=web\n  keyward login -method=cert -client-cert=FILE -client-key=FILE"
 )]
 pub(crate) struct Arguments {
-    /// `token`, `userpass`, `approle`, `jwt`, `oidc`, `kubernetes`, `cert`, or another method; `keyward auth help METHOD` says what it takes
+    /// `token`, `userpass`, `approle`, `jwt`, `oidc`, `kubernetes`, `cert`, or another method; `keyward auth help
+    /// METHOD` lists its parameters
     #[arg(long, value_name = "NAME", default_value = "token")]
     method: String,
-    /// Where the method is mounted; without it, at its own name
+    /// Mount path of the method [default: the method's name]
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
-    /// Do not keep the token
+    /// Do not store the token
     #[arg(long)]
     no_store: bool,
-    /// Do not show the token
+    /// Do not print the token
     #[arg(long)]
     no_print: bool,
-    /// Show the token and nothing else, and do not keep it
+    /// Print only the token, and do not store it
     #[arg(long)]
     token_only: bool,
-    /// The token (or `-`), or what the method wants as `name=value`, `name=-`, `name=@file`
+    /// The token (or `-`), or the method's parameters as `name=value`, `name=-`, `name=@file`
     words: Vec<String>,
 }
 
 /// Logs in.
 ///
 /// # Errors
-/// Refused, or the token cannot be kept.
+/// The login fails, or the token cannot be stored.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let answer = match method::canonical(&arguments.method) {
         token if token == "token" => by_token(session, &arguments.words)?,
@@ -61,7 +62,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         return Ok(());
     }
     let Some(token) = envelope.auth.and_then(|auth| auth.client_token).map(|token| token.0) else {
-        return Err(CliError::Unexpected("the answer holds no token".into()));
+        return Err(CliError::Unexpected("the response contains no token".into()));
     };
     if arguments.token_only {
         session.output.warnings(&answer);
@@ -69,9 +70,9 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     }
     if !arguments.no_store {
         let path = session.env.store_token(token.expose())?;
-        session.output.hint(&format!("logged in; the token is kept in {}", path.display()));
+        session.output.hint(&format!("logged in; the token is stored in {}", path.display()));
         if let Some(found) = session.env.find("TOKEN") {
-            session.output.hint(&format!("warning: {} is set and goes before the kept token; unset it", found.origin));
+            session.output.hint(&format!("warning: {} is set and overrides the stored token; unset it", found.origin));
         }
     }
     if arguments.no_print {
@@ -81,7 +82,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     session.output.envelope(&answer, &Value::Null)
 }
 
-/// Tries the token, and puts what the server knows about it into the shape of a login.
+/// Looks up the token and converts the result into a login response.
 fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> {
     if let Some(meant) = method::meant(words) {
         return Err(CliError::Usage(format!("the method is missing: keyward login {meant}")));
@@ -96,10 +97,10 @@ fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> 
                 .ok_or_else(|| CliError::Usage("nothing was given for the token".into()))?
         }
         [token] if !token.contains('=') => {
-            session.exposed(&["the token".to_owned()], "leave it out and it is asked for");
+            session.exposed(&["the token".to_owned()], "omit it to be prompted");
             pasted(token).to_owned()
         }
-        _ => return Err(CliError::Usage("give the token alone, or nothing and it is asked for".into())),
+        _ => return Err(CliError::Usage("give only the token, or omit it to be prompted".into())),
     };
     let client = session.client_with(Some(Secret::new(token.clone())))?.plain();
     let body = client
@@ -108,7 +109,7 @@ fn by_token(session: &mut Session, words: &[String]) -> Result<Value, CliError> 
         .map_or(Value::Null, |answer| answer.body);
     let data = &body["data"];
     if decode::<TokenInfo>(data).policies.is_none() {
-        return Err(CliError::Unexpected("the server knows nothing about the token".into()));
+        return Err(CliError::Unexpected("the server returned no information about the token".into()));
     }
     let mut answer = body.clone();
     answer["data"] = Value::Null;
@@ -130,11 +131,11 @@ fn by_method(session: &mut Session, method: String, arguments: &Arguments) -> Re
     answer.map_err(|error| refused::explain(&client.plain(), &attempt, error))
 }
 
-/// A token that is tried, and that the server does not know.
+/// Rewords the error for a token that the server does not recognise.
 fn dead(error: CliError) -> CliError {
     match error {
         CliError::Refused(refusal) if refusal.is_about_token() => CliError::Absent(
-            "the server does not know this token: it is wrong, expired or revoked; nothing was kept".into(),
+            "the server does not know this token: it is wrong, expired or revoked; nothing was stored".into(),
             None,
         ),
         other => other,

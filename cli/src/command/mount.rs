@@ -1,4 +1,4 @@
-//! What `secrets` and `auth` do alike: before a mount is removed somebody is asked, and a move is followed to its end.
+//! Code shared by `secrets` and `auth`: confirming the removal of a mount, and waiting for a move.
 
 use std::time::Duration;
 
@@ -12,28 +12,28 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::{duration, text_cell};
 
-/// How often to ask whether a move is done, and the pause in between: half a minute in all.
+/// The number of status polls for a move, and their interval: 30 seconds in total.
 const LOOKS_MAX: usize = 120;
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
 
-/// Has somebody at the terminal agree that the mount `path` is removed; `table` is the path of the API that lists it, and
-/// `loss` says what goes with it. Where nobody is, nothing is looked up either: the token may be good for one request.
+/// Requests confirmation on the terminal to remove the mount at `path`. `table` is the API path that lists it, and
+/// `loss` describes the consequence. Without a terminal nothing is looked up, since the token may have only one use.
 ///
 /// # Errors
-/// Nobody agreed, or no answer.
+/// The user does not confirm, or the server does not respond.
 pub(super) fn agree(session: &Session, client: &Client, table: &str, path: &str, loss: &str) -> Result<(), CliError> {
     if session.global.only_shows() || !input::is_attended() {
         return Ok(());
     }
     let Some(mount) = found(client, table, path)? else { return Ok(()) };
-    if input::agreed(&format!("{mount} {loss}. To go on, type `{path}`"), path)? {
+    if input::agreed(&format!("{mount} {loss}. To continue, type `{path}`"), path)? {
         return Ok(());
     }
     Err(CliError::Usage(format!("nothing was removed: `{path}` was not typed; --yes removes without asking")))
 }
 
-/// What is mounted at `path`, in words; `None` if it is certain that nothing is. Whoever may disable a mount need not be
-/// allowed to see it.
+/// Describes the mount at `path`; `None` if there certainly is none. A caller may be allowed to disable a mount but not
+/// to list it.
 fn found(client: &Client, table: &str, path: &str) -> Result<Option<String>, CliError> {
     let name = format!("{path}/");
     let mounts: MountTable = match client.get(table, &[]) {
@@ -48,10 +48,10 @@ fn found(client: &Client, table: &str, path: &str) -> Result<Option<String>, Cli
     Ok(mounts.get(&name).map(words))
 }
 
-/// Moves a mount. OpenBao and Vault answer before they have done it, so the end is waited for.
+/// Moves a mount and waits for completion, since OpenBao and Vault move asynchronously.
 ///
 /// # Errors
-/// Refused, or the server could not do it.
+/// The request or the move fails.
 pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &str) -> Result<(), CliError> {
     let answer = client.post("sys/remount", &json!({"from": from, "to": to}))?;
     let id = answer.data::<Remount>().unwrap_or_default().migration_id;
@@ -59,7 +59,7 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
     for _ in 0..LOOKS_MAX {
         let remount: Remount = match client.get(&status, &[]) {
             Ok(Some(response)) => response.data().unwrap_or_default(),
-            // Whoever may move a mount need not be allowed to see how that goes.
+            // A caller may be allowed to move a mount but not to read the status.
             Ok(None) | Err(Error::Refused(_)) => break,
             Err(error) => return Err(error.into()),
         };
@@ -72,7 +72,7 @@ pub(super) fn relocate(session: &mut Session, client: &Client, from: &str, to: &
             _ => pause(LOOK_AGAIN_AFTER),
         }
     }
-    session.output.say(&format!("the server moves {from}/ to {to}/; whether it is done: keyward read {status}"))
+    session.output.say(&format!("the server is moving {from}/ to {to}/; check the status: keyward read {status}"))
 }
 
 /// Formats a TTL of a mount; 0 is the system default.

@@ -1,4 +1,4 @@
-//! `path-help`: what a server says about its own paths.
+//! `path-help`: the server's help for an API path.
 
 use keyward_api::help::PathHelp;
 use keyward_sdk::{Error, Refusal};
@@ -7,17 +7,17 @@ use super::{Session, trim};
 use crate::error::CliError;
 use crate::output::Format;
 
-/// Which path.
+/// Arguments of `path-help`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
     /// The path below /v1/
     path: String,
 }
 
-/// Shows the help; for programs, the OpenAPI document that comes with it.
+/// Prints the help, or its OpenAPI document for JSON and YAML output.
 ///
 /// # Errors
-/// Refused, or a server that describes no paths.
+/// The request fails, or the server has no help.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let answer = match session.client()?.get(path, &[("help", "1")]) {
@@ -25,11 +25,11 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
         Err(Error::Refused(_)) => None,
         other => other?,
     };
-    // A server that does not know the question answers what is at the path, and nobody asked for that.
+    // A server that ignores `help` returns the data at the path, which must not be printed.
     let Some((body, help)) = answer.as_ref().and_then(|answer| Some((&answer.body, answer.decode::<PathHelp>().help?)))
     else {
         return Err(CliError::Absent(
-            format!("this server says nothing about `{path}`"),
+            format!("this server has no help for `{path}`"),
             Some(format!("what your token may do there: `keyward token capabilities {path}`")),
         ));
     };
@@ -39,7 +39,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     }
 }
 
-/// Whether a refusal may mean the question and not the path or the caller.
+/// Whether the error may be caused by the `help` parameter rather than by the path or the caller.
 fn is_about_help(refusal: &Refusal) -> bool {
     let no_mount = refusal.errors.iter().any(|error| error.contains("no handler for route"));
     matches!(refusal.status, 400 | 404 | 405) && !no_mount

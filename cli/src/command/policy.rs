@@ -1,4 +1,4 @@
-//! `policy`: the texts that say what a token may do.
+//! `policy`: management of ACL policies.
 
 use clap::{Args, Subcommand};
 use keyward_api::policies::AclPolicy;
@@ -9,10 +9,10 @@ use super::Session;
 use crate::error::CliError;
 use crate::input;
 
-/// What to do with policies.
+/// The `policy` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Names of all policies
+    /// List all policies
     List,
     /// Show a policy's text
     Read(Name),
@@ -20,7 +20,7 @@ pub(crate) enum Command {
     Write(Write),
     /// Delete a policy
     Delete(Name),
-    /// Lay out the policy in a file as everybody does; its meaning and its comments stay
+    /// Format a policy file, preserving its meaning and comments
     Fmt(File),
 }
 
@@ -46,14 +46,14 @@ pub(crate) struct Write {
 /// A policy in a file.
 #[derive(Args, Debug)]
 pub(crate) struct File {
-    /// The file, which is written over; `-` goes from standard input to standard output
+    /// The file to format in place; `-` reads standard input and writes standard output
     file: String,
 }
 
-/// Runs one of them.
+/// Runs a `policy` subcommand.
 ///
 /// # Errors
-/// Refused, absent, or a file that cannot be read.
+/// The request fails, the policy does not exist, or a file cannot be read.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let path = |name: &str| format!("sys/policies/acl/{name}");
     match command {
@@ -77,7 +77,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
             let Some(answer) = client.get(&path(name), &[])? else {
                 return Err(CliError::Absent(
                     format!("there is no policy `{name}`"),
-                    Some("those there are: `keyward policy list`".into()),
+                    Some("list them: `keyward policy list`".into()),
                 ));
             };
             if session.output.wrapped(&answer.body)? {
@@ -114,7 +114,7 @@ fn fmt(session: &mut Session, file: &str) -> Result<(), CliError> {
         return session.output.text(&tidy);
     }
     if *tidy == **text {
-        return session.output.say(&format!("{file} is in order as it is"));
+        return session.output.say(&format!("{file} is already formatted"));
     }
     let path = std::path::Path::new(file);
     std::fs::write(path, &tidy).map_err(|error| CliError::file(path, "cannot write", &error))?;

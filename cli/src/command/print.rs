@@ -1,4 +1,4 @@
-//! `print`: what the commands work with.
+//! `print`: the current token and CA certificate.
 
 use clap::Subcommand;
 use keyward_sdk::Trust;
@@ -7,7 +7,7 @@ use super::Session;
 use crate::error::CliError;
 use crate::input;
 
-/// What to print.
+/// The `print` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Print the token that commands send: `curl -H "X-Vault-Token: $(keyward print token)" …`
@@ -16,10 +16,10 @@ pub(crate) enum Command {
     Ca,
 }
 
-/// Prints it. Without a token that is an empty line, as scripts expect it.
+/// Runs a `print` subcommand. A missing token prints an empty line, as scripts expect.
 ///
 /// # Errors
-/// The token or the CA file cannot be read, or the output not be written.
+/// The token or the CA file cannot be read, or the output cannot be written.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::Token => token(session),

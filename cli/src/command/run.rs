@@ -21,10 +21,10 @@ const DEFAULT_FILE: &str = "keyward.env";
     after_help = "Mappings:\n  DB_PASSWORD=secret/app/db#password    one key of a secret\n  DB_*=secret/app/db                    all its keys, in capitals: DB_USER, DB_PASSWORD\n  TLS_KEY=file:secret/app/tls#key       the path of a file in memory that holds the value\n\nExamples:\n  keyward run -env 'DB_PASSWORD=secret/app/db#password' -- ./server\n  keyward run -env-file=prod.env -watch -- ./server"
 )]
 pub(crate) struct Arguments {
-    /// One mapping; may be given more than once, and overrides files
+    /// One mapping; may be repeated, and overrides files
     #[arg(long, value_name = "NAME=SECRET#KEY")]
     env: Vec<String>,
-    /// A file with one mapping per line; may be given more than once [default: keyward.env, without -env]
+    /// A file with one mapping per line; may be repeated [default: keyward.env, without -env]
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
     /// Restart the program when a value changes

@@ -1,5 +1,5 @@
-//! Secrets by their URI. People write `mount/path` to the letter, as for `kv`, or the whole URI; flags stand for its key and
-//! version, whose signs mean something to a shell.
+//! Conversion between secret names and URIs. Users write a literal `mount/path`, as for `kv`, or a full URI. Flags
+//! select the key and version, because `#` and `?` are special in a shell.
 
 use clap::Args;
 use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
@@ -12,16 +12,16 @@ use super::trim;
 use crate::error::CliError;
 use crate::output::quoted;
 
-/// What secrets of this server's own KV mounts begin with.
+/// The URI prefix of secrets in the server's own KV mounts.
 const OWN: &str = "keyward+kv2://";
 
-/// Parts of a secret's name that are said apart.
+/// Parts of a secret's name that are given as flags.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Parts {
-    /// The mount; without it, the path begins with it
+    /// The mount; if omitted, the path starts with it
     #[arg(long, value_name = "MOUNT")]
     mount: Option<String>,
-    /// Only this member of the value: what a URI has behind `#`
+    /// Only this key of the value: `#KEY` of a URI
     #[arg(long, value_name = "MEMBER")]
     key: Option<String>,
     /// This version: `?version=` of a URI
@@ -33,10 +33,10 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// The URI that `name` and the flags stand for.
+    /// Builds the URI from `name` and the flags.
     ///
     /// # Errors
-    /// It is none, or name and flags say different things.
+    /// The name is invalid or conflicts with the flags.
     pub(crate) fn uri(&self, name: &str) -> Result<SecretUri, CliError> {
         let (text, shown) = (self.spelt_out(name)?, printable(name));
         let read = |text: &str| {
@@ -71,7 +71,7 @@ impl Parts {
         }
     }
 
-    /// The same with the scheme of its mount.
+    /// Like [`Parts::uri`], but looks up the scheme of the mount.
     ///
     /// # Errors
     /// As [`Parts::uri`].
@@ -80,7 +80,7 @@ impl Parts {
         Ok(read(&placed(client, name, uri.to_string())).unwrap_or(uri))
     }
 
-    /// The text of the URI, without what the flags say of key and version.
+    /// The text of the URI, without the key and version flags.
     fn spelt_out(&self, name: &str) -> Result<String, CliError> {
         let is_uri = name.contains("://");
         let mount = self.mount.as_deref().map(trim);
@@ -94,7 +94,7 @@ impl Parts {
         let (mount, path) = mount.map(|mount| (mount, path)).or_else(|| path.split_once('/')).unwrap_or((path, ""));
         if mount.is_empty() || path.is_empty() {
             let shown = printable(name);
-            return Err(CliError::Usage(format!("`{shown}` is no secret: name it as `mount/path`")));
+            return Err(CliError::Usage(format!("`{shown}` is not a secret name: use `mount/path`")));
         }
         if let Some((path, rest)) = path.split_once(['#', '?']) {
             let (path, rest) = (printable(path), printable(rest));
@@ -103,25 +103,25 @@ impl Parts {
                 _ => format!("-key={rest}"),
             };
             let message =
-                format!("no name of a secret has a `#` or `?` here; write `{mount}/{path}` {flags}, or a URI");
+                format!("a secret name cannot contain `#` or `?` here; write `{mount}/{path}` {flags}, or a URI");
             return Err(CliError::Usage(message));
         }
         Ok(format!("{OWN}{mount}/{}", escaped(path)))
     }
 }
 
-/// The URI that was made of `name`, with the scheme that its mount has: of a mount whose secrets stand in another store it is that
-/// store's. Who names a URI has said it.
+/// Gives a URI built from `name` the scheme of its mount, which differs for external stores. An explicit URI is
+/// unchanged.
 pub(crate) fn placed(client: &Client, name: &str, uri: String) -> String {
     let Some(rest) = uri.strip_prefix(OWN).filter(|_| !name.contains("://")) else { return uri };
     let mount = rest.split('/').next().unwrap_or_default();
-    // Who may do nothing there is told so by the request itself.
+    // Ignore errors: the actual request reports a missing permission.
     let answer = client.plain().get(&format!("{MOUNT_LOOKUP}{mount}"), &[]).ok().flatten();
     let scheme = answer.and_then(|answer| answer.data::<MountInfo>()?.scheme);
     scheme.map_or_else(|| uri.clone(), |scheme| format!("{scheme}://{rest}"))
 }
 
-/// `text` as a URI has it.
+/// Escapes `text` for a URI.
 fn escaped(text: &str) -> String {
     let mut out = String::new();
     escape(text, &mut out);
@@ -132,12 +132,12 @@ fn twice(what: &str, there: &str, flag: &str, given: &str) -> CliError {
     CliError::Usage(format!("the URI names {what}, `{there}`, and {flag} another, `{given}`: give one of them"))
 }
 
-/// The secret as people name it: `mount/path`, or the URI if another server keeps it. Without key and version.
+/// The display name of a secret: `mount/path`, or the URI for an external store. Omits the key and version.
 pub(crate) fn name(uri: &SecretUri) -> String {
     if uri.base().starts_with(OWN) { format!("{}/{}", uri.mount(), uri.stored_path()) } else { uri.base() }
 }
 
-/// The secret as words of a command line, flags included.
+/// The secret as command-line arguments, including flags.
 pub(crate) fn words(uri: &SecretUri) -> String {
     let mut words = quoted(&name(uri));
     if let Some(key) = uri.key() {
@@ -151,10 +151,10 @@ pub(crate) fn words(uri: &SecretUri) -> String {
     words
 }
 
-/// The URI of a folder (`mount/path/`, or a whole mount), else of one secret. A URI stays as it is.
+/// The URI of a folder (`mount/path/`, or a whole mount) or of one secret. A URI is unchanged.
 ///
 /// # Errors
-/// There can be no such name.
+/// The name is invalid.
 pub(crate) fn folder_or_one(name: &str) -> Result<String, CliError> {
     if name.contains("://") {
         return Ok(name.to_owned());
@@ -163,12 +163,12 @@ pub(crate) fn folder_or_one(name: &str) -> Result<String, CliError> {
     if !name.ends_with('/') && folder.contains('/') {
         return Parts::default().uri(name).map(|uri| uri.to_string());
     }
-    // A name in it says where it ends.
+    // Parse a placeholder secret in the folder, then remove its name.
     let inside = Parts::default().uri(&format!("{folder}/x"))?.base();
     Ok(inside.strip_suffix('x').unwrap_or(&inside).to_owned())
 }
 
-/// The same with the scheme of its mount.
+/// Like [`folder_or_one`], but looks up the scheme of the mount.
 ///
 /// # Errors
 /// As [`folder_or_one`].
@@ -176,7 +176,7 @@ pub(crate) fn folder_or_one_at(client: &Client, name: &str) -> Result<String, Cl
     Ok(placed(client, name, folder_or_one(name)?))
 }
 
-/// What an action is about: a folder for a list, else one secret.
+/// The resource of an action: a folder for `list`, otherwise one secret.
 ///
 /// # Errors
 /// As [`Parts::uri`].
@@ -188,12 +188,12 @@ pub(crate) fn target(parts: &Parts, name: &str, action: &str) -> Result<String, 
     }
 }
 
-/// A URI as the server writes it.
+/// Parses a URI from the server.
 pub(crate) fn read(uri: &str) -> Option<SecretUri> {
     SecretUri::parse(uri, Form::Secret).ok()
 }
 
-/// What the server calls `uri`, as [`words`] has it; folders and patterns without what all of them begin with.
+/// Formats a URI from the server like [`words`]. Folders and patterns only lose the default scheme.
 pub(crate) fn known(uri: &str) -> String {
     read(uri).map_or_else(|| printable(uri.strip_prefix(OWN).unwrap_or(uri)), |uri| words(&uri))
 }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn every_way_to_name_a_secret() {
+    fn parses_all_name_forms() {
         for (flags, name, uri, words) in [
             (&[][..], "secret/prod/app/db", "keyward+kv2://secret/prod/app/db", "secret/prod/app/db"),
             (&[], "/secret/app/", "keyward+kv2://secret/app", "secret/app"),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_twice_must_be_the_same() {
+    fn rejects_conflicting_and_invalid_names() {
         for (flags, name, needle) in [
             (&[("key", "b")][..], "keyward+kv2://secret/a#k", "`k`, and -key another, `b`"),
             (&[("version", "4")], "keyward+kv2://secret/a?version=3", "`version=3`, and -version another"),

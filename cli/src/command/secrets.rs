@@ -1,4 +1,4 @@
-//! `secrets`: which engine is mounted where.
+//! `secrets`: management of secrets engines.
 
 mod store;
 
@@ -16,66 +16,66 @@ use crate::output::{cell, quoted, text_cell};
 /// Members of a JSON object.
 type Members = Map<String, Value>;
 
-/// What to do with mounts.
+/// The `secrets` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Show all mounts
+    /// List the enabled secrets engines
     List(List),
-    /// Mount an engine
+    /// Enable a secrets engine
     Enable(Enable),
-    /// Take a mount away, with everything in it
+    /// Disable a secrets engine and delete all its data
     Disable(Disable),
-    /// Mount the same data under another path
+    /// Move a secrets engine to another path
     Move(Move),
     /// Change a mount's settings
     Tune(Tune),
-    /// Show in which other store the secrets of a mount stand, or how the server gets there
+    /// Show or change the external store behind a mount
     Store(store::Store),
 }
 
-/// How much to show.
+/// Arguments of `secrets list`.
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Show settings, too
+    /// Also show settings
     #[arg(long)]
     detailed: bool,
 }
 
-/// A mount to take away.
+/// Arguments of `secrets disable`.
 #[derive(Args, Debug)]
 pub(crate) struct Disable {
     /// The mount
     path: String,
-    /// Do not ask first; without a terminal nobody is asked
+    /// Skip the confirmation, which is only requested on a terminal
     #[arg(long)]
     yes: bool,
 }
 
-/// From where to where.
+/// Arguments of `secrets move`.
 #[derive(Args, Debug)]
 pub(crate) struct Move {
-    /// The mount as it is
+    /// The current mount path
     from: String,
-    /// The mount as it shall be
+    /// The new mount path
     to: String,
 }
 
-/// Settings that a mount is given or that change.
+/// Settings shared by `secrets enable` and `secrets tune`.
 #[derive(Args, Debug)]
 pub(crate) struct Settings {
-    /// What it is for
+    /// Description of the mount
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// How long leases last if nobody says otherwise
+    /// Default lease TTL
     #[arg(long, value_name = "DURATION")]
     default_lease_ttl: Option<String>,
-    /// How long leases last at most
+    /// Maximum lease TTL
     #[arg(long, value_name = "DURATION")]
     max_lease_ttl: Option<String>,
-    /// `unauth` shows the mount to everyone, `hidden` to those who may use it
+    /// `unauth` lists the mount for unauthenticated clients; `hidden` only for those with access
     #[arg(long, value_name = "WHO")]
     listing_visibility: Option<String>,
-    /// An option of the engine, `name=value`; may be given more than once
+    /// An option of the engine, `name=value`; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     options: Vec<String>,
     /// The version of the kv engine: 1 or 2
@@ -93,13 +93,13 @@ pub(crate) struct Enable {
     settings: Settings,
     #[command(flatten)]
     elsewhere: store::Elsewhere,
-    /// Where; without it, at the engine's own name
+    /// Mount path [default: the engine's name]
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
-    /// Keep it out of replication between clusters
+    /// Exclude the mount from replication between clusters
     #[arg(long)]
     local: bool,
-    /// The engine: `kv`, `kv-v2`, …; `openbao`, `hashicorp`, `yaml` and `file` for secrets that stand elsewhere
+    /// The engine: `kv`, `kv-v2`, …; `openbao`, `hashicorp`, `yaml` and `file` for external stores
     engine: String,
 }
 
@@ -112,10 +112,10 @@ pub(crate) struct Tune {
     path: String,
 }
 
-/// Runs one of them.
+/// Runs a `secrets` subcommand.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     let answering = session.client()?;
     let client = answering.plain();
@@ -134,7 +134,7 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
                     let flags = "-store=URL -store-mount=MOUNT -role-id=ID -secret-id=-";
                     let (path, engine) = (quoted(path), &arguments.engine);
                     return Err(CliError::Usage(format!(
-                        "say where the secrets stand: `keyward secrets enable -path={path} {engine} {flags}`"
+                        "specify the external store: `keyward secrets enable -path={path} {engine} {flags}`"
                     )));
                 }
                 None => {}
@@ -165,11 +165,11 @@ pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliErro
     }
 }
 
-/// Takes a mount away. Nothing brings its secrets back.
+/// Disables a mount, which deletes its secrets permanently.
 fn disable(session: &mut Session, client: &Client, arguments: &Disable) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     if !arguments.yes {
-        mount::agree(session, client, "sys/mounts", path, "goes with everything in it, for good")?;
+        mount::agree(session, client, "sys/mounts", path, "will be permanently deleted with all its data")?;
     }
     client.send(Method::Delete, &format!("sys/mounts/{path}"), &[], None)?;
     session.output.say(&format!("disabled {path}/ (if it was mounted)"))
@@ -203,7 +203,7 @@ fn list(session: &mut Session, client: &Client, arguments: &List) -> Result<(), 
     session.output.rows(mounts, headers, &rows)
 }
 
-/// The type of a mount, and who keeps its secrets, if that is another store.
+/// The type of a mount, with the provider of its external store if it has one.
 fn kind(mount: &MountEntry) -> String {
     let kind = text_cell(mount.kind.as_deref());
     mount.provider.as_deref().map_or_else(|| kind.clone(), |provider| format!("{kind} ({provider})"))

@@ -1,4 +1,4 @@
-//! What a command works with: the surroundings, the output, and a client that knows whom to ask and to believe.
+//! The context of a command: environment, flags and output, and the clients built from them.
 
 use std::fs;
 use std::path::Path;
@@ -19,21 +19,21 @@ use crate::program::Program;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a command works with.
+/// The context of a command.
 pub(crate) struct Session {
-    /// The variables.
+    /// The environment variables.
     pub(crate) env: Environment,
     /// The common flags.
     pub(crate) global: Global,
-    /// Where answers go.
+    /// The output streams.
     pub(crate) output: Output,
 }
 
 impl Session {
-    /// Settles the format; nothing else is looked at before a command needs it.
+    /// Determines the output format; other settings are resolved when needed.
     ///
     /// # Errors
-    /// A format that does not exist.
+    /// The format is unknown.
     pub(crate) fn new(env: Environment, mut global: Global) -> Result<Self, CliError> {
         let format = match (global.format, env.find("FORMAT")) {
             (Some(format), _) => format,
@@ -52,7 +52,7 @@ impl Session {
         Ok(Self { env, global, output })
     }
 
-    /// A client with the token in force.
+    /// A client with the current token.
     ///
     /// # Errors
     /// As [`Client::with`].
@@ -127,9 +127,9 @@ impl Session {
         Ok(Client::with(target, options)?)
     }
 
-    /// Whose certificates to accept at `address`, and what to say if that was wrong. A server that this user started
-    /// here is believed by its own authority, by whatever address it is reached. Where people say an address, another server may
-    /// listen by now, so what the machine trusts counts, too.
+    /// Chooses the CAs to trust at `address`, and the hints for a failed verification. A local server is verified with
+    /// its own CA under any of its addresses. With an explicit address the system's CAs are also trusted, since another
+    /// server may be listening there by now.
     fn trust(&self, address: &Setting, is_told: bool) -> Result<(Trust, Authority), CliError> {
         let Self { env, global, .. } = self;
         let local = parse_address(address).ok().and_then(|url| env.local_server_at(&url)).unwrap_or_default();
@@ -166,24 +166,24 @@ impl Session {
         })
     }
 
-    /// Points out, to someone who sits at a terminal, that what was typed can be seen by others.
+    /// Warns on a terminal that secrets in the arguments are visible to other users.
     pub(crate) fn exposed(&mut self, names: &[String], instead: &str) {
         if self.output.err_sink() == Sink::Terminal && !names.is_empty() {
             let names = names.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
             self.output.hint(&format!(
-                "note: {names} stood in the command line, which `ps` and your shell's history show; {instead}"
+                "note: {names} appeared on the command line, which `ps` and your shell's history show; {instead}"
             ));
         }
     }
 
-    /// What goes into a pipe is written in `format`, unless somebody asked for another.
+    /// Uses `format` for piped output, unless the user chose a format.
     pub(crate) fn prefer_in_pipes(&mut self, format: Format) {
         if self.global.format.is_none() && self.env.find("FORMAT").is_none() {
             self.output.prefer_in_pipes(format);
         }
     }
 
-    /// How long a request may take; 0 is a second.
+    /// The request timeout; 0 means one second.
     fn timeout(&self) -> Result<Duration, CliError> {
         let Some(found) = self.env.choose(self.global.timeout.as_deref(), "--timeout", "CLIENT_TIMEOUT") else {
             return Ok(TIMEOUT);

@@ -1,4 +1,4 @@
-//! `token`: who a token is, what it may do, and for how long.
+//! `token`: management of tokens.
 
 use std::io::{self, IsTerminal as _};
 
@@ -13,62 +13,62 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
 
-/// What to do with tokens.
+/// The `token` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Make a token
+    /// Create a token
     Create(Box<Create>),
-    /// Show what is known about a token; without one, about our own
+    /// Show the details of a token, by default your own
     Lookup(Which),
-    /// Make a token last longer
+    /// Renew a token
     Renew(Renew),
-    /// End a token, and those made with it
+    /// Revoke a token and its children
     Revoke(Revoke),
-    /// Show what a token may do at a path
+    /// Show the capabilities of a token on a path
     Capabilities(Capabilities),
 }
 
-/// What the new token is to be.
+/// Arguments of `token create`.
 #[derive(Args, Debug)]
 #[command(after_help = "Example:\n  keyward token create -policy=app -ttl=1h -field=token")]
 pub(crate) struct Create {
-    /// A policy; may be given more than once. Without any, those of our own token
+    /// Policy to attach; may be repeated [default: the policies of your token]
     #[arg(long, value_name = "NAME")]
     policy: Vec<String>,
-    /// How long it lasts
+    /// TTL of the token
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// How long it lasts at most, however often it is renewed
+    /// Maximum lifetime, regardless of renewals
     #[arg(long, value_name = "DURATION")]
     explicit_max_ttl: Option<String>,
-    /// Renewable for ever, each time for this long
+    /// Create a periodic token: renewable indefinitely, each time for this long
     #[arg(long, value_name = "DURATION")]
     period: Option<String>,
-    /// May it be renewed
+    /// Whether the token can be renewed
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     renewable: Option<bool>,
-    /// Do not end it together with our own token
+    /// Create it without a parent, so that it outlives your token
     #[arg(long)]
     orphan: bool,
-    /// Without the policy `default`
+    /// Do not attach the `default` policy
     #[arg(long)]
     no_default_policy: bool,
     /// A name for the audit log
     #[arg(long, value_name = "TEXT")]
     display_name: Option<String>,
-    /// It ends after that many requests
+    /// Number of requests after which the token expires
     #[arg(long, value_name = "NUMBER")]
     use_limit: Option<u64>,
-    /// A label, `name=value`; may be given more than once
+    /// Metadata, `name=value`; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     metadata: Vec<String>,
     /// `service` or `batch`
     #[arg(long, value_name = "TYPE")]
     r#type: Option<String>,
-    /// Make it by this token role
+    /// Token role to create it with
     #[arg(long, value_name = "ROLE")]
     role: Option<String>,
-    /// A token of one's own choice; the server's own are better
+    /// Custom token value; generated tokens are safer
     #[arg(long, value_name = "TOKEN")]
     id: Option<String>,
 }
@@ -76,39 +76,39 @@ pub(crate) struct Create {
 /// A token, by itself or by its accessor.
 #[derive(Args, Debug)]
 pub(crate) struct Which {
-    /// The token, or `-` for standard input; without it, our own
+    /// The token, or `-` for standard input [default: your token]
     token: Option<String>,
-    /// The word is an accessor, not a token
+    /// Treat the argument as an accessor
     #[arg(long, requires = "token")]
     accessor: bool,
 }
 
-/// A token and for how long.
+/// Arguments of `token renew`.
 #[derive(Args, Debug)]
 pub(crate) struct Renew {
     #[command(flatten)]
     which: Which,
-    /// For how long from now
+    /// Requested TTL, counted from now
     #[arg(long, short, value_name = "DURATION")]
     increment: Option<String>,
 }
 
-/// A token to end.
+/// Arguments of `token revoke`.
 #[derive(Args, Debug)]
 pub(crate) struct Revoke {
     /// The token, or `-` for standard input
     #[arg(required_unless_present = "self_")]
     token: Option<String>,
-    /// The word is an accessor, not a token
+    /// Treat the argument as an accessor
     #[arg(long, requires = "token")]
     accessor: bool,
-    /// Our own token
+    /// Revoke your own token
     #[arg(long = "self", id = "self_", conflicts_with_all = ["token", "accessor"])]
     own: bool,
-    /// `orphan` leaves the tokens made with it alive
+    /// `orphan` keeps the token's children
     #[arg(long, value_enum, value_name = "MODE")]
     mode: Option<Mode>,
-    /// Do not ask, not even if it is the last root token
+    /// Skip the confirmation for the last root token
     #[arg(long)]
     yes: bool,
 }
@@ -118,18 +118,18 @@ enum Mode {
     Orphan,
 }
 
-/// A path, perhaps seen with another token.
+/// Arguments of `token capabilities`.
 #[derive(Args, Debug)]
 pub(crate) struct Capabilities {
-    /// `[TOKEN] PATH`; without a token (or `-` for standard input), our own
+    /// `[TOKEN] PATH`; the token defaults to your own, and `-` reads it from standard input
     #[arg(required = true, num_args = 1..=2, value_names = ["TOKEN", "PATH"])]
     words: Vec<String>,
 }
 
-/// Runs one of them.
+/// Runs a `token` subcommand.
 ///
 /// # Errors
-/// Refused, or arguments that cannot be used.
+/// The arguments are invalid, or the request fails.
 pub(crate) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
         Command::Create(arguments) => create(session, &arguments),
@@ -172,7 +172,7 @@ fn renew(session: &mut Session, arguments: &Renew) -> Result<(), CliError> {
     session.output.envelope(&answer.body, &Value::Null)
 }
 
-/// A field of the header with which a server of ours refuses to revoke the last root token, and the beginning of its words.
+/// The header that makes Keyward refuse to revoke the last root token, and the prefix of the resulting error.
 const SPARE: (&str, &str) = ("x-keyward-spare-last-root", "true");
 const IS_LAST: &str = "this is the last token with the policy root";
 
@@ -201,12 +201,12 @@ fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), CliError> {
     session.output.say("revoked the token (if it was there)")
 }
 
-/// Says what is lost with the last root token. Somebody at a terminal is asked; a script goes on, as it always did.
+/// Warns about revoking the last root token. Requests confirmation on a terminal; scripts continue.
 fn accept_loss(session: &mut Session, arguments: &Revoke, loss: &str) -> Result<(), CliError> {
     session.output.hint(&format!(
         "{loss}\n\
-         another one comes only from what opens the seal: keyward operator generate-root\n\
-         a token that goes on without it: keyward token create -orphan -policy=NAME -period=768h"
+         generating another one requires the unseal or recovery keys: keyward operator generate-root\n\
+         create a token that outlives it: keyward token create -orphan -policy=NAME -period=768h"
     ));
     if arguments.yes || !io::stdin().is_terminal() || input::agreed("revoke it? (yes/no)", "yes")? {
         return Ok(());
@@ -241,7 +241,7 @@ fn capabilities(session: &mut Session, arguments: &Capabilities) -> Result<(), C
 }
 
 impl Create {
-    /// Only what was given.
+    /// The request body, with only the given settings.
     fn body(&self) -> Result<Map<String, Value>, CliError> {
         let mut body = Map::new();
         for (name, value) in [
@@ -276,7 +276,7 @@ impl Create {
 }
 
 impl Which {
-    /// The body that names it; `None` for our own token.
+    /// The request body that identifies the token; `None` for the caller's own.
     fn name(&self) -> Result<Option<Value>, CliError> {
         let Some(word) = &self.token else { return Ok(None) };
         let word = if word == "-" { input::secret("token")?.to_string() } else { word.clone() };

@@ -1,4 +1,4 @@
-//! `watch`: changes as they happen, one line each.
+//! `watch`: streams change events, one per line.
 
 use std::time::Duration;
 
@@ -15,19 +15,19 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::output::Format;
 
-/// Pause before a server that is not there is tried again.
+/// The delay between reconnection attempts.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// What to watch.
+/// Arguments of `watch`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A token hears of secrets that it may read, and needs no policy for that. The command goes on until it is stopped, also\nwhen the server is restarted or another node leads. With -format=json each change is one line.\n\nExamples:\n  keyward watch secret/prod/\n  keyward watch -types=version_created,secret_deleted\n  keyward watch -format=json secret/app/db | while read -r change; do systemctl reload app; done"
+    after_help = "A token receives events for the secrets that it may read; no extra policy is needed. The command runs until it is\nstopped, across server restarts and leader changes. With -format=json each change is one line.\n\nExamples:\n  keyward watch secret/prod/\n  keyward watch -types=version_created,secret_deleted\n  keyward watch -format=json secret/app/db | while read -r change; do systemctl reload app; done"
 )]
 pub(crate) struct Arguments {
-    /// Only these kinds of changes, with commas between
+    /// Only these comma-separated event types
     #[arg(long, value_name = "TYPES")]
     types: Option<String>,
-    /// Begin behind the change with this `id`
+    /// Resume after the event with this `id`
     #[arg(long, value_name = "ID")]
     after: Option<String>,
     /// Only secrets below this folder, as `mount/path/`, or this secret
@@ -35,10 +35,10 @@ pub(crate) struct Arguments {
     name: Option<String>,
 }
 
-/// Writes changes until the server refuses to tell any, or nobody reads them.
+/// Prints events until the server rejects the request or the output is closed.
 ///
 /// # Errors
-/// The server cannot be reached at the beginning, or refuses; the output cannot be written.
+/// The first connection fails, the server rejects the request, or the output cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     let client = session.client()?;
     let placed = |name| secret::folder_or_one(name).map(|uri| secret::placed(&client, name, uri));
@@ -65,7 +65,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
                 Err(_) if is_lost => {}
                 Err(_) => {
                     is_lost = true;
-                    session.output.hint("the server does not answer; changes go on when it is back");
+                    session.output.hint("the server is not responding; events resume when it is back");
                 }
             }
             pause(AGAIN_AFTER);
@@ -85,12 +85,12 @@ fn show(session: &mut Session, change: &Value) -> Result<(), CliError> {
     }
 }
 
-/// A change on one line: when, what, which secret, and what of it.
+/// Formats an event as one line: time, type, secret and details.
 fn line(change: &Value) -> String {
     let change: EventDetails = decode(change);
     let text = |text: &Option<String>| text.as_deref().map(printable);
     if change.kind == "resync" {
-        return "changes may have been missed: read anew what you keep\n".to_owned();
+        return "changes may have been missed: read cached secrets again\n".to_owned();
     }
     let time = printable(&change.time);
     let time = time.split('.').next().unwrap_or_default();

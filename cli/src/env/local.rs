@@ -1,4 +1,4 @@
-//! Servers on this machine, which commands find without variables: those that this user started, and the system's service.
+//! Discovery of local servers without variables: those that this user started, and the system service.
 
 use std::fs;
 use std::io::Write as _;
@@ -20,26 +20,26 @@ const SERVICE_CONFIG: &str = "/etc/keyward/keyward.toml";
 /// While the service runs, its unit keeps a copy of the CA certificate here that every user can read.
 const SERVICE_CA: &str = "/run/keyward/ca.pem";
 
-/// Servers that are remembered beside the last one: a cluster to try has three nodes on one machine.
+/// The number of servers remembered besides the last one; a trial cluster runs three nodes on one machine.
 const EARLIER_MAX: usize = 15;
 
-/// Address and files of a server on this machine. A server leaves this in the home directory when it starts.
+/// The address and files of a local server, which records them in the home directory at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct LocalServer {
     /// Its address.
     pub(crate) address: String,
-    /// The certificate of its own authority.
+    /// The certificate of its local CA.
     pub(crate) ca: Option<PathBuf>,
-    /// The key file that opens it.
+    /// The key file that unseals it.
     pub(crate) key_file: Option<PathBuf>,
-    /// Its data folder.
+    /// Its data directory.
     pub(crate) data: Option<PathBuf>,
     /// The configuration file that this was read from; `None` if it comes from the home directory.
     #[serde(skip)]
     pub(crate) config: Option<PathBuf>,
 }
 
-/// What the file in the home directory holds.
+/// The content of the file in the home directory.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct LocalServers {
     #[serde(flatten)]
@@ -50,8 +50,8 @@ struct LocalServers {
 }
 
 impl LocalServer {
-    /// How clients on this machine reach a server. The name that others use may mean nothing here, or lead to a proxy; only
-    /// a certificate of one's own may be for that name alone.
+    /// Derives how local clients reach a server. The public address may not resolve here or may lead to a proxy, so it
+    /// is used only with a user-supplied certificate, which may be valid for that name alone.
     pub(crate) fn of(config: &Config) -> Self {
         let listens = config.listen.address;
         let ip = match listens.ip() {
@@ -98,8 +98,8 @@ impl LocalServer {
     }
 }
 
-/// The system's service. WHY from its configuration and not from a file that the server writes: the server's user must not
-/// choose which key file root's commands read, or where they send it.
+/// The system service. Read from its configuration, not from a file that the server writes: the server's user must not
+/// be able to choose which key file root's commands read, or where they send it.
 fn service() -> Option<LocalServer> {
     fs::File::open(SERVICE_CONFIG).is_ok().then(|| LocalServer::of_file(Path::new(SERVICE_CONFIG)))
 }
@@ -110,23 +110,23 @@ impl Environment {
         self.named = Some(LocalServer::of_file(file));
     }
 
-    /// The server to ask if no address is given: the one that this user started last, else the system's service.
+    /// The server to use if no address is given: the one that this user started last, else the system service.
     pub(crate) fn local_server(&self) -> Option<LocalServer> {
         self.named.clone().or_else(|| self.local_servers().map(|known| known.last)).or_else(service)
     }
 
-    /// The server on this machine that answers at `address`.
+    /// The local server at `address`.
     pub(crate) fn local_server_at(&self, address: &Url) -> Option<LocalServer> {
         let started =
             self.local_servers().into_iter().flat_map(|known| std::iter::once(known.last).chain(known.earlier));
-        // A running service has the port, whatever was started there earlier.
+        // A running service owns the port, whatever was started there earlier.
         let (running, stopped) = if Path::new(SERVICE_CA).exists() { (service(), None) } else { (None, service()) };
         let known = self.named.clone().into_iter().chain(running).chain(started).chain(stopped);
         let at = known.filter_map(|server| Some((distance(&server, address)?, server)));
         at.min_by_key(|(distance, _)| *distance).map(|(_, server)| server)
     }
 
-    /// Leaves word of a server that runs here. Best effort: without a home directory clients must be told.
+    /// Records a running local server. Best effort: without a home directory, clients need an explicit address.
     pub(crate) fn leave_local_server(&self, server: &LocalServer) {
         let Some(home) = &self.home else { return };
         let before =
@@ -146,9 +146,8 @@ impl Environment {
     }
 }
 
-/// How well `address` names `server`, 0 for its own address; `None` if it does not lead there. One port of this machine is
-/// one server, by whatever name of the loopback interface it is reached, unless another server is known to be nearer: the
-/// name that others use may be that of a proxy, whose port is not the server's.
+/// How closely `address` matches `server`: 0 for its own address, `None` for no match. Any loopback name with the same
+/// port matches, but a closer match wins, because a server's public address may be a proxy with a different port.
 fn distance(server: &LocalServer, address: &Url) -> Option<u8> {
     let known = server.address.parse::<Url>().ok()?;
     if known.scheme() != address.scheme() || known.port_or_known_default() != address.port_or_known_default() {

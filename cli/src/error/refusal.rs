@@ -1,4 +1,4 @@
-//! Why a server refused, and what to do next.
+//! Messages and hints for error responses.
 
 mod details;
 
@@ -12,7 +12,7 @@ use crate::rule;
 /// The hint for keys that may belong to another seal than the one that was tried.
 const OTHER_SEAL: &str = "if they are recovery shares or keys of a second seal, name it: -with=recovery";
 
-/// What happened, and what to do.
+/// The message and hints for an error response.
 pub(super) fn explain(refusal: &Refusal) -> (String, Vec<String>) {
     let (message, hints) = explain_problem(refusal).unwrap_or_else(|| explain_status(refusal));
     (message, server_hints(refusal).into_iter().chain(hints).collect())
@@ -40,7 +40,7 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
         405 if said.contains("the store cannot") => (said.clone(), Vec::new()),
         405 => (format!("`{path}` does not take {}", refusal.method), Vec::new()),
         400 if said.contains("check-and-set parameter did not match") => (
-            format!("`{path}` is at another version than --cas says; nothing was written"),
+            format!("`{path}` is not at the version given by --cas; nothing was written"),
             vec!["see the current version: `keyward kv metadata get`, then decide again".into()],
         ),
         400 if said.contains("check-and-set parameter required") => (
@@ -48,11 +48,11 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             vec!["--cas 0 writes only if there is nothing yet".into()],
         ),
         400 if said.contains("root generation aborted") || said.contains("failed to read root key") => (
-            "what was given does not open this server; the shares given so far are forgotten".into(),
+            "the keys do not unseal this server; the shares given so far were discarded".into(),
             vec!["give all of them again".into(), OTHER_SEAL.into()],
         ),
         400 if said.contains("failed to decrypt keys from storage") => (
-            "what was given does not open this server; the shares given so far are forgotten".into(),
+            "the keys do not unseal this server; the shares given so far were discarded".into(),
             vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
         ),
         400 if said.contains("already initialized") && !path.starts_with("sys/restore") => (
@@ -71,10 +71,10 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             (said.clone(), vec![format!("a policy that allows it: {}", rule::line_with_sudo(refusal.method, path))])
         }
         400 if said.contains("plugin not found in the catalog") => not_offered(path, &said),
-        413 => ("the request is larger than the server takes".into(), Vec::new()),
+        413 => ("the request is larger than the server accepts".into(), Vec::new()),
         429 => ("the server asks to slow down".into(), vec!["wait a little, then try again".into()]),
         300..=399 => (
-            format!("the server sends us elsewhere for `{path}`"),
+            format!("the server redirects the request for `{path}`"),
             refusal.location.iter().map(|to| format!("it names {to}: use that with --address")).collect(),
         ),
         500 if said.contains("does not exist during renewal") => (
@@ -82,17 +82,17 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             vec!["see when it expires: `keyward token lookup`".into()],
         ),
         502 | 503 if said.contains("the store") => {
-            (said.clone(), vec!["see where the secrets stand: `keyward secrets store MOUNT`".into()])
+            (said.clone(), vec!["check the external store: `keyward secrets store MOUNT`".into()])
         }
         500..=599 => (
-            format!("the server failed ({}): {}", refusal.status, said_or("it does not say why")),
+            format!("the server failed ({}): {}", refusal.status, said_or("no reason given")),
             vec!["its log has the reason; `keyward status` shows its state".into()],
         ),
-        status => (format!("refused ({status}): {}", said_or("the server does not say why")), Vec::new()),
+        status => (format!("refused ({status}): {}", said_or("no reason given")), Vec::new()),
     }
 }
 
-/// Whether the server is well, and the store that keeps the secret is not.
+/// Whether the error comes from an external store rather than from the server.
 fn is_about_store(refusal: &Refusal) -> bool {
     let says = |text: &str| refusal.errors.iter().any(|error| error.contains(text));
     refusal.details.code.as_deref().is_some_and(|code| code.starts_with("PROVIDER_")) || says("the store ")
@@ -129,7 +129,7 @@ fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
         return stale(&token, origin, path);
     }
     if refusal.is_about_token() {
-        // `unwrap` without a token of one's own sends the wrapping token as the caller's.
+        // Without a client token, `unwrap` authenticates with the wrapping token.
         let is_wrapping = refusal.path == "sys/wrapping/unwrap" && origin.is_none();
         return if is_wrapping { opened() } else { stale(&token, origin, &refusal.path) };
     }
@@ -142,7 +142,7 @@ fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
             _ => "write to",
         };
         let mut hints = vec![format!("what it may do there: `keyward token capabilities {}`", refusal.path)];
-        // Where a rule stands in the way, no policy helps.
+        // An ACL policy cannot override an authorisation rule that forbids the request.
         if refusal.details.hint.as_ref().is_none_or(|hint| hint.contains("ACL policy")) {
             hints.push(format!("a policy that allows it: {}", rule::line(refusal.method, &refusal.path)));
         }
@@ -152,7 +152,7 @@ fn explain_denied(refusal: &Refusal, said: &str) -> (String, Vec<String>) {
     (if said.is_empty() { "permission denied".into() } else { said.to_owned() }, Vec::new())
 }
 
-/// A wrapping token that the server does not know.
+/// The message for an expired or used wrapping token.
 fn opened() -> (String, Vec<String>) {
     (
         "the wrapping token has expired, or was opened before; it opens once".into(),
@@ -160,18 +160,18 @@ fn opened() -> (String, Vec<String>) {
     )
 }
 
-/// A token that the server does not know. A variable goes before what `login` keeps, so that a login alone changes nothing.
+/// The message for an invalid token. A variable overrides the stored token, so logging in again would not help then.
 fn stale(token: &str, origin: Option<&str>, path: &str) -> (String, Vec<String>) {
     let hint = match origin.filter(|origin| !origin.starts_with('~')) {
         Some(variable) => {
-            format!("{variable} goes before the token that `keyward login` keeps: unset it, or set it to another token")
+            format!("{variable} overrides the token that `keyward login` stores: unset it, or set it to another token")
         }
         None => "log in again: `keyward login`, or set KEYWARD_TOKEN".to_owned(),
     };
     (format!("{token} is unknown, expired or revoked; `{path}` was not touched"), vec![hint])
 }
 
-/// A kind of mount that this server has not. The server's own words read as if something had to be installed.
+/// The message for an unsupported mount type. The server's wording suggests that a plugin could be installed.
 fn not_offered(path: &str, said: &str) -> (String, Vec<String>) {
     let kind = said.split_once("catalog: ").and_then(|(_, kind)| kind.split([':', ',']).next()).unwrap_or_default();
     let is_login = path.starts_with("sys/auth/") || path.starts_with("sys/mounts/auth/");
@@ -189,7 +189,7 @@ fn not_offered(path: &str, said: &str) -> (String, Vec<String>) {
     )
 }
 
-/// A server's list-of-errors text on one line.
+/// Joins a multi-error message into one line.
 fn flatten(error: &str) -> String {
     match error.split_once("occurred:") {
         Some((_, list)) => list
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrapping_token_that_was_opened_is_no_login_that_ended() {
+    fn distinguishes_used_wrapping_token_from_expired_login() {
         let dead = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
         let text = refused(403, "PUT", "sys/wrapping/unwrap", dead, sent());
         assert!(text.starts_with("error: the wrapping token has expired, or was opened before"), "{text}");
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_cannot_be_renewed_is_no_lease() {
+    fn non_renewable_token_is_not_called_a_lease() {
         let text = refused(400, "PUT", "auth/token/renew-self", "lease is not renewable", sent());
         assert!(text.starts_with("error: the token cannot be renewed\n"), "{text}");
         assert!(text.contains("keyward token lookup"), "{text}");
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_says_something() {
+    fn explains_common_errors() {
         for (status, error, needle) in [
             (400, "check-and-set parameter did not match the current version", "--cas"),
             (400, "no data provided", "no data provided"),

@@ -1,5 +1,5 @@
-//! Documents that people saved somewhere: a JSON object, a policy. Editors on Windows put a byte-order mark before the
-//! text, and its shells write UTF-16; both say so in the first bytes.
+//! Decoding of input files such as JSON objects and policies. Windows editors add a byte-order mark and Windows shells
+//! write UTF-16; the first bytes identify both.
 
 use serde_json::error::Category;
 use serde_json::{Map, Value};
@@ -32,10 +32,10 @@ pub(super) fn text(bytes: &[u8], origin: &str) -> Text {
     text.map(Zeroizing::new).ok_or_else(|| CliError::Usage(format!("`{origin}` is not text in UTF-8")))
 }
 
-/// The members of a JSON object.
+/// Parses a JSON object.
 ///
 /// # Errors
-/// No JSON, or no object. The message never shows what the document holds: it may be secret.
+/// The input is not a JSON object. The message never quotes the content, which may be secret.
 pub(super) fn object(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, CliError> {
     let text = text(bytes, origin)?;
     if text.trim().is_empty() {
@@ -43,7 +43,7 @@ pub(super) fn object(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, C
     }
     match serde_json::from_str(&text) {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(_) => Err(CliError::Usage(format!("`{origin}` holds JSON, but no object"))),
+        Ok(_) => Err(CliError::Usage(format!("`{origin}` is JSON, but not an object"))),
         Err(error) => {
             let place = format!("line {}, column {}", error.line(), error.column());
             Err(CliError::Usage(format!("`{origin}` is not JSON: {place}{}", cause(&error))))
@@ -51,7 +51,7 @@ pub(super) fn object(bytes: &[u8], origin: &str) -> Result<Map<String, Value>, C
     }
 }
 
-/// What the parser expected. It says so in words of its own, except where something converts what it read.
+/// The parser's description of a syntax error. Other errors are omitted because they may quote the input.
 fn cause(error: &serde_json::Error) -> String {
     if !matches!(error.classify(), Category::Syntax | Category::Eof) {
         return String::new();
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_is_the_same_however_it_was_saved() {
+    fn decodes_all_encodings() {
         let json = "{\"a\": \"ü\\n\",\r\n \"b\": \"x\"}\r\n";
         for bytes in [
             json.as_bytes().to_vec(),
@@ -84,14 +84,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_told_by_file_line_and_cause() {
+    fn errors_name_file_line_and_cause() {
         for (json, needle) in [
             ("{\n  \"a\": 1\n  \"b\": 2\n}", "`f` is not JSON: line 3, column 3: expected `,` or `}`"),
             ("{\"a\": \"hunter2", "line 1, column 14: EOF while parsing a string"),
             ("password=hunter2", "line 1, column 1: expected value"),
             ("{'a': 'hunter2'}", "line 1, column 2: key must be a string"),
             ("{\"a\": hunter2}", "line 1, column 7: expected value"),
-            ("[\"hunter2\"]", "`f` holds JSON, but no object"),
+            ("[\"hunter2\"]", "`f` is JSON, but not an object"),
             (" \r\n", "`f` is empty"),
         ] {
             let error = object(json.as_bytes(), "f").unwrap_err().explain();

@@ -1,15 +1,15 @@
-//! A terminal that shows nothing of what is typed. It is silent before the prompt appears: whatever answers as soon as it
-//! sees the prompt, a script or a password manager, would be too fast otherwise.
+//! Disables terminal echo before the prompt appears. Otherwise a script or password manager that responds immediately
+//! would have its input echoed.
 
 use std::fs::File;
 
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-/// The terminal and how it was. Dropping this brings its echo back.
+/// The terminal and its previous settings, which are restored on drop.
 pub(super) struct Unseen(Option<(File, Termios)>);
 
 impl Unseen {
-    /// Silences the terminal of this process, if it has one.
+    /// Disables echo on the controlling terminal, if there is one.
     pub(super) fn begin() -> Self {
         let silenced = || {
             let terminal = File::open("/dev/tty").ok()?;
@@ -26,7 +26,7 @@ impl Unseen {
 impl Drop for Unseen {
     fn drop(&mut self) {
         if let Some((terminal, before)) = &self.0 {
-            // A terminal that is gone needs no echo.
+            // Ignore errors: the terminal may be closed.
             tcsetattr(terminal, OptionalActions::Now, before).ok();
         }
     }

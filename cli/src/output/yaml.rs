@@ -4,10 +4,10 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-/// Words that some YAML reader takes for something else than text.
+/// Words that some YAML parsers do not read as strings.
 const RESERVED: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
 
-/// The document, ending in a line end.
+/// Renders a document with a trailing newline.
 pub(super) fn render(value: &Value) -> String {
     let mut out = String::new();
     match value {
@@ -77,7 +77,7 @@ fn text(out: &mut String, string: &str) {
     }
     for c in Value::from(string).to_string().chars() {
         match c {
-            // Line ends to YAML, ordinary characters to JSON.
+            // Line breaks or control characters in YAML, which JSON leaves unescaped.
             '\u{85}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{7f}'..='\u{9f}' => {
                 write!(out, "\\u{:04x}", u32::from(c)).ok();
             }

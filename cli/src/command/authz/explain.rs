@@ -1,4 +1,4 @@
-//! `authz explain`: a decision in words. Each line names what decided, or what would.
+//! `authz explain`: describes a decision, with a line for each rule that determined it or nearly applied.
 
 use clap::Args;
 use keyward_api::policies::{AclExplanation, AclMatch, Explanation};
@@ -10,24 +10,24 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::output::Format;
 
-/// Beginning of a decision's id.
+/// The prefix of decision IDs.
 const DECISION: &str = "ev_";
 
-/// What to explain.
+/// Arguments of `authz explain`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward authz explain secret/app/db -for=policy:ci\n  keyward authz explain secret/app/db -for=entity:web -purpose=charge\n  keyward authz explain ev_01JD5Y8E3M5P7R9T1V3X5Z7B9D      (the id that a refusal names)"
+    after_help = "Examples:\n  keyward authz explain secret/app/db -for=policy:ci\n  keyward authz explain secret/app/db -for=entity:web -purpose=charge\n  keyward authz explain ev_01JD5Y8E3M5P7R9T1V3X5Z7B9D      (the decision ID from an error)"
 )]
 pub(crate) struct Explain {
     #[command(flatten)]
     parts: secret::Parts,
-    /// Who: `policy:NAME`, `entity:NAME`, `user:NAME`, `group:NAME`, `token:ACCESSOR` [default: our own token]
+    /// The subject: `policy:NAME`, `entity:NAME`, `user:NAME`, `group:NAME`, `token:ACCESSOR` [default: your token]
     #[arg(long = "for", value_name = "SUBJECT")]
     subject: Option<String>,
-    /// What is to be done
+    /// The action to check
     #[arg(long, value_name = "ACTION", default_value = "read")]
     action: String,
-    /// What for
+    /// The declared purpose
     #[arg(long, value_name = "WORD")]
     purpose: Option<String>,
     /// The secret, as `mount/path` or a URI, or the id of a decision (`ev_…`)
@@ -35,7 +35,7 @@ pub(crate) struct Explain {
     name: String,
 }
 
-/// Asks the server and says what it answers.
+/// Requests the explanation and prints it.
 pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliError> {
     let is_decision = arguments.name.starts_with(DECISION) && !arguments.name.contains('/');
     let body = if is_decision {
@@ -58,7 +58,7 @@ pub(super) fn run(session: &mut Session, arguments: &Explain) -> Result<(), CliE
     session.output.text(&(lines(&answer.decode()).join("\n  ") + "\n"))
 }
 
-/// The answer in words: what was decided, then why, a line each.
+/// Formats the decision, followed by one line per reason.
 fn lines(answer: &Explanation) -> Vec<String> {
     let (subject, hint) = (printable(&answer.subject), answer.hint.as_deref().map(printable));
     if answer.action == "login" {
@@ -92,11 +92,11 @@ fn lines(answer: &Explanation) -> Vec<String> {
     lines
 }
 
-/// What the ACL policies say.
+/// Describes the result of the ACL policies.
 fn acl(acl: &AclExplanation, is_allowed: bool, is_forbidden: bool) -> Option<String> {
     let path = printable(acl.path.as_deref()?);
     let name = |policy: &AclMatch| format!("`{}`", printable(&policy.name));
-    // The rule of an overruled policy decides nothing: another policy has one for a narrower path.
+    // An overruled policy has no effect: another policy has a rule for a narrower path.
     let counts = |policy: &&AclMatch| match policy.effect.as_deref() {
         None => true,
         Some("overruled") => false,
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_in_words() {
+    fn formats_decision() {
         let mut answer = json!({"decision": "deny", "subject": "policy:ci", "action": "read",
             "uri": "keyward+kv2://secret/prod/app/db", "policy_version": "pv_1", "determining": [],
             "acl": {"path": "secret/data/prod/app/db", "capability": "read", "policies": [{"name": "ci"}]},

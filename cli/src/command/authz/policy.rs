@@ -1,4 +1,4 @@
-//! `authz policy`: rules about secrets, in documents of Cedar or JSON. Each change makes a version, and any version can come back.
+//! `authz policy`: authorisation rules in Cedar or JSON documents. Each change creates a version that can be restored.
 
 mod change;
 
@@ -9,26 +9,26 @@ use clap::Subcommand;
 use super::Session;
 use crate::error::CliError;
 
-/// What to do with them.
+/// The `authz policy` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// List the documents in force; or the drafts, or the versions
+    /// List the active documents, the drafts or the versions
     List(look::List),
     /// Show a document's text
     Read(look::Read),
-    /// Check a file and show what it would change; nothing changes
+    /// Validate a file and show its effect without applying it
     Check(change::Check),
-    /// Put a file in force, after showing who gains and who loses what
+    /// Activate a file, after showing the permissions gained and lost
     Write(change::Write),
-    /// Take a document out of force
+    /// Remove an active document
     Delete(change::Delete),
-    /// Put a draft in force
+    /// Activate a draft
     Activate(change::Activate),
-    /// Go back to an earlier version
+    /// Restore an earlier version
     Rollback(change::Rollback),
 }
 
-/// Runs one of them.
+/// Runs an `authz policy` subcommand.
 pub(super) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::List(arguments) => look::list(session, arguments),

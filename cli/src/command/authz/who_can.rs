@@ -1,4 +1,4 @@
-//! `authz who-can`: everybody who may use a secret, by what, and with how many tokens at the moment.
+//! `authz who-can`: the subjects that may use a secret, the policy that allows it, and their current token counts.
 
 use clap::Args;
 use keyward_api::decode;
@@ -11,22 +11,22 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::output::Format;
 
-/// What to ask about.
+/// Arguments of `authz who-can`.
 #[derive(Args, Debug)]
 pub(crate) struct WhoCan {
     #[command(flatten)]
     parts: secret::Parts,
-    /// What is to be done
+    /// The action to check
     #[arg(long, value_name = "ACTION", default_value = "read")]
     action: String,
-    /// What for
+    /// The declared purpose
     #[arg(long, value_name = "PURPOSE")]
     purpose: Option<String>,
     /// The secret, as `mount/path` or a URI
     name: String,
 }
 
-/// Asks page by page and shows a line for each.
+/// Fetches all pages and prints one line per subject.
 pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliError> {
     let uri = secret::target(&arguments.parts, &arguments.name, &arguments.action)?;
     let client = session.client()?.plain();
@@ -53,7 +53,7 @@ pub(super) fn run(session: &mut Session, arguments: &WhoCan) -> Result<(), CliEr
     session.output.text(&table(&who))
 }
 
-/// Who, by what, and their tokens.
+/// Formats the subject, policy and token count as columns.
 fn table(who: &[Value]) -> String {
     let rows: Vec<[String; 3]> = who
         .iter()
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_for_each() {
+    fn prints_one_line_per_subject() {
         let who = [
             json!({"subject": "policy:root", "by": "ACL policy root", "rule": null, "tokens": 1}),
             json!({"subject": "approle role web", "by": "ACL policy app", "rule": "secret/data/prod/*", "tokens": 14}),

@@ -1,4 +1,4 @@
-//! `grant create`: asks for grants and keeps their handles.
+//! `grant create`: requests grants and stores their handles.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::command::Session;
 use crate::error::{CliError, server_hints};
 use crate::output::{Format, Sink, cell, duration, text_cell};
 
-/// What to ask for.
+/// Arguments of `grant create`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  keyward grant create secret/app/db -purpose=migration -uses=2\n  keyward grant create secret/app/db secret/app/mail -purpose=deploy -ttl=10m\n  keyward grant create secret/app/db -field=handle | ssh host keyward grant read secret/app/db -grant=-"
@@ -28,22 +28,22 @@ pub(crate) struct Create {
     parts: secret::Parts,
     #[command(flatten)]
     purpose: Purpose,
-    /// How often it can be used; `unlimited` (or 0) until it ends [default: as the server says, mostly once]
+    /// Number of uses, or `unlimited` (or 0) [default: set by the server, usually 1]
     #[arg(long, value_name = "NUMBER", value_parser = uses)]
     uses: Option<Uses>,
-    /// How long it lasts [default: as the server says, mostly 5m]
+    /// TTL of the grant [default: set by the server, usually 5m]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     ttl: Option<u64>,
-    /// What it permits
+    /// The action to permit
     #[arg(long, value_name = "ACTION", default_value = "read")]
     action: String,
-    /// Only this user on this machine can use it: a key is made for it, and each use proves to have it
+    /// Bind the grant to a new key stored for this user on this machine; each use proves possession of it
     #[arg(long)]
     bind: bool,
-    /// Show the handle on the terminal, too
+    /// Show the handle even on a terminal
     #[arg(long)]
     show_handle: bool,
-    /// The secret, as `mount/path` or a URI; several get a grant each, or none of them does
+    /// The secret, as `mount/path` or a URI; several secrets get one grant each, all or nothing
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
 }
@@ -63,7 +63,7 @@ fn uses(text: &str) -> Result<Uses, String> {
 }
 
 impl Create {
-    /// What all grants of the request have in common.
+    /// The parameters shared by all grants of the request.
     fn wishes(&self) -> Map<String, Value> {
         let mut body = Map::new();
         if let Some(purpose) = &self.purpose.purpose {
@@ -81,7 +81,7 @@ impl Create {
     }
 }
 
-/// Asks, keeps, and shows what came.
+/// Requests the grants, stores them and prints them.
 pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliError> {
     let uris = arguments.names.iter().map(|name| arguments.parts.uri(name)).collect::<Result<Vec<_>, _>>()?;
     let handles = Handles::of(session, arguments.show_handle)?;
@@ -93,7 +93,7 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
         .map(|(uri, name)| secret::read(&secret::placed(&client, name, uri.to_string())).unwrap_or(uri));
     let uris: Vec<_> = uris.collect();
     for uri in uris.iter().filter(|uri| uri.path().starts_with("data/")) {
-        let hint = "is read to the letter; a secret's name is without `data/`, which only Vault's paths have";
+        let hint = "is taken literally; secret names omit the `data/` of Vault's API paths";
         session.output.hint(&format!("note: `{}` {hint}", secret::name(uri)));
     }
     let asked = now();
@@ -122,7 +122,7 @@ pub(super) fn run(session: &mut Session, arguments: &Create) -> Result<(), CliEr
     Ok(())
 }
 
-/// What is kept of a grant that the server gave.
+/// Converts an issued grant into its stored form.
 pub(super) fn keep(
     grant: &Grant,
     address: &str,
@@ -146,25 +146,24 @@ pub(super) fn keep(
     })
 }
 
-/// What becomes of the handles that a command gets: they are kept, and shown only where nobody looks over a shoulder, or
-/// somebody wants it so.
+/// The destination of new handles: they are stored, and printed only into a pipe or on request.
 pub(super) struct Handles {
     folder: Result<Folder, CliError>,
     shown: bool,
 }
 
 impl Handles {
-    /// Makes sure, before anything is asked for, that a handle will have a place.
+    /// Checks, before a grant is requested, that its handle can be stored or printed.
     ///
     /// # Errors
-    /// It can neither be kept nor is it shown.
+    /// It can be neither stored nor printed.
     pub(super) fn of(session: &Session, show: bool) -> Result<Self, CliError> {
         let output = &session.output;
         let is_parsed = output.format() != Format::Table || output.field().is_some();
         let shown = show || (is_parsed && output.out_sink() == Sink::Pipe);
         if !shown && output.field() == Some("handle") {
-            let hint = "a handle is not shown on a terminal unless -show-handle says so";
-            return Err(CliError::Usage(format!("{hint}; `keyward grant read` finds it by itself")));
+            let hint = "a handle is shown on a terminal only with -show-handle";
+            return Err(CliError::Usage(format!("{hint}; `keyward grant read` finds it automatically")));
         }
         let folder = if session.global.only_shows() {
             Folder::of(&session.env)
@@ -177,10 +176,10 @@ impl Handles {
         }
     }
 
-    /// Keeps grants.
+    /// Stores grants.
     ///
     /// # Errors
-    /// They cannot be kept and are not shown: nobody could use them.
+    /// They can be neither stored nor printed, so they would be unusable.
     pub(super) fn keep(&self, session: &mut Session, grants: Vec<Kept>) -> Result<(), CliError> {
         let kept = match &self.folder {
             Ok(folder) => folder.change(now(), |all| all.extend(grants)),
@@ -196,7 +195,7 @@ impl Handles {
     }
 }
 
-/// Shows the grants of an answer.
+/// Prints the grants of a response.
 pub(super) fn show(session: &mut Session, handles: &Handles, answer: Value, grants: &[Grant]) -> Result<(), CliError> {
     let [grant] = grants else { return show_several(session, handles, answer, grants) };
     let mut facts = facts(grant);
@@ -243,7 +242,7 @@ fn show_several(session: &mut Session, handles: &Handles, answer: Value, grants:
     Ok(())
 }
 
-/// What a grant is, apart from its end.
+/// The details of a grant, without its expiry.
 pub(super) fn facts(grant: &Grant) -> Vec<(&'static str, String)> {
     let text = |text: &Option<String>| text.as_deref().map(printable);
     let facts = [
@@ -276,12 +275,12 @@ fn without_handles(handles: &Handles, mut answer: Value) -> Value {
     answer
 }
 
-/// Says which secrets no grant was given for.
+/// Names the secrets for which a grant was denied.
 fn refused(error: CliError, uris: &[SecretUri], action: &str) -> CliError {
     let CliError::Refused(refusal) = error else { return error };
     if refusal.is("ALREADY_DONE") {
-        let hint = "its answer got lost, and the handle with it; ask again for another one".to_owned();
-        return CliError::Absent("the grant was made, but nobody can use it".into(), Some(hint));
+        let hint = "the response with its handle was lost; request another grant".to_owned();
+        return CliError::Absent("the grant was issued but cannot be used".into(), Some(hint));
     }
     let denied: Vec<_> = refusal.details.items.iter().filter_map(|(at, _)| uris.get(*at)).collect();
     let denied = if denied.is_empty() { uris.iter().collect() } else { denied };
@@ -296,7 +295,7 @@ fn refused(error: CliError, uris: &[SecretUri], action: &str) -> CliError {
     )
 }
 
-/// The way on for somebody whom the rules refuse.
+/// The hints for a denied request.
 fn why(refusal: &Refusal, denied: &[&SecretUri], action: &str) -> String {
     let mut hints = server_hints(refusal);
     if refusal.details.decision.is_none() {

@@ -1,4 +1,4 @@
-//! Grants that this user was given, with their handles, in `~/.keyward-grants/`: a folder and a file for that user alone.
+//! The user's grants and their handles, stored in `~/.keyward-grants/` with owner-only permissions.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -17,74 +17,75 @@ use crate::error::CliError;
 
 const FOLDER: &str = ".keyward-grants";
 const FILE: &str = "grants.json";
-/// Two commands at once take turns by this file. WHY: the other one is replaced as a whole, and a lock with it.
+/// Serialises concurrent commands. It is a separate file because replacing the grants file would discard a lock on it.
 const LOCK: &str = "lock";
-/// Most grants that are kept; beyond it, the oldest go.
+/// The maximum number of stored grants; the oldest are dropped first.
 const KEPT_MAX: usize = 1000;
 
-/// One grant.
+/// A stored grant.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Kept {
-    /// The server that gave it.
+    /// The address of the issuing server.
     pub(super) address: String,
     /// The secret's URI.
     pub(super) uri: String,
-    /// What it permits.
+    /// The permitted action.
     pub(super) action: String,
-    /// What for.
+    /// The declared purpose.
     pub(super) purpose: Option<String>,
     /// Its public id.
     pub(super) grant_id: String,
-    /// What permits.
+    /// The credential that uses the grant.
     #[serde(with = "custody")]
     pub(super) handle: Secret<String>,
-    /// The key that its sender must have.
+    /// The DPoP key that the grant is bound to.
     #[serde(default, with = "custody::maybe", skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<Secret<String>>,
-    /// How often it can be used in all; `None` for any number.
+    /// The use limit; `None` is unlimited.
     pub(super) max_uses: Option<u64>,
-    /// How often it can still be used, as far as this machine knows.
+    /// The last known number of remaining uses.
     pub(super) left: Option<u64>,
-    /// The seconds that were asked for, if any were.
+    /// The requested TTL in seconds, if any.
     pub(super) ttl_s: Option<u64>,
-    /// Its end by the clock of this machine, which may differ from the server's.
+    /// The expiry by the local clock, which may differ from the server's.
     pub(super) ends: Timestamp,
 }
 
-/// What is in the file.
+/// The content of the file.
 #[derive(Default, Serialize, Deserialize)]
 struct Content {
     grants: Vec<Kept>,
 }
 
-/// The folder.
+/// The directory that holds the grants.
 pub(super) struct Folder(PathBuf);
 
 impl Kept {
-    /// The key that uses must prove, if the grant is bound to one.
+    /// The DPoP signer, if the grant is bound to a key.
     ///
     /// # Errors
-    /// What is kept is no key.
+    /// The stored key is invalid.
     pub(super) fn sender(&self) -> Result<Option<Arc<DpopSigner>>, CliError> {
         let Some(text) = &self.key else { return Ok(None) };
         let bytes = Secret::new(STANDARD.decode(text.expose()).unwrap_or_default());
         Ok(Some(Arc::new(DpopSigner::from_bytes(bytes.expose())?)))
     }
 
-    /// Whether a use may succeed, as far as this machine knows.
+    /// Whether the grant is unexpired and, by the local count, has uses left.
     fn is_usable(&self, now: Timestamp) -> bool {
         self.left != Some(0) && now < self.ends
     }
 }
 
 impl Folder {
-    /// Where the user's grants are.
+    /// Locates the user's grant directory.
     ///
     /// # Errors
     /// There is no home directory.
     pub(super) fn of(env: &Environment) -> Result<Self, CliError> {
-        let home =
-            env.home().ok_or_else(|| CliError::Local("there is no `HOME` to keep the grant's handle in".into()))?;
+        let home = env
+            .home()
+            .ok_or_else(|| CliError::Local("`HOME` is not set, so the grant's handle cannot be stored".into()))?;
         Ok(Self(home.join(FOLDER)))
     }
 
@@ -101,20 +102,19 @@ impl Folder {
             }
             Err(error) => return Err(CliError::file(&path, "cannot read the grants in", &error)),
         };
-        // What is damaged holds nothing that lasts: a new grant is a command away, and takes its place.
+        // A corrupt file counts as empty: grants are short-lived and easy to request again.
         Ok(serde_json::from_slice::<Content>(bytes.expose()).unwrap_or_default().grants)
     }
 
-    /// Makes sure that grants can be kept, before one is asked for.
+    /// Checks that grants can be stored, before one is requested.
     ///
     /// # Errors
-    /// The folder cannot be made, or nothing be written there.
+    /// The directory cannot be created or written.
     pub(super) fn prepare(&self) -> Result<(), CliError> {
         self.lock().map(drop).map_err(|error| self.failed(&error))
     }
 
-    /// Changes the grants; those that ended before `now` leave. The file is replaced in one step: a reader sees the old one or
-    /// the new one.
+    /// Modifies the grants and drops those expired at `now`. The file is replaced atomically.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -127,7 +127,7 @@ impl Folder {
         self.replace(&Content { grants }).map_err(|error| self.failed(&error))
     }
 
-    /// Waits until no other command changes the file. The lock ends with the value.
+    /// Waits for the exclusive lock, which is released on drop.
     fn lock(&self) -> io::Result<File> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         if fs::metadata(&self.0)?.permissions().mode() & 0o077 != 0 {
@@ -140,7 +140,7 @@ impl Folder {
 
     fn replace(&self, content: &Content) -> io::Result<()> {
         let text = Secret::new(serde_json::to_vec(content)?);
-        // Made with 0600, and gone if it does not take the other's place.
+        // Created with mode 0600, and removed unless it is persisted.
         let mut fresh = tempfile::NamedTempFile::new_in(&self.0)?;
         fresh.write_all(text.expose())?;
         fresh.as_file().sync_all()?;
@@ -148,17 +148,17 @@ impl Folder {
     }
 
     fn failed(&self, error: &io::Error) -> CliError {
-        CliError::file(&self.0, "cannot keep the grant in", error)
+        CliError::file(&self.0, "cannot store the grant in", error)
     }
 }
 
-/// The newest grant for which `fits` holds: one that can be used before one that is used up or over.
+/// The newest grant that matches `fits`, preferring usable grants to exhausted or expired ones.
 pub(super) fn newest(grants: Vec<Kept>, now: Timestamp, fits: impl Fn(&Kept) -> bool) -> Option<Kept> {
     let fitting = grants.into_iter().enumerate().filter(|(_, grant)| fits(grant));
     fitting.max_by_key(|(at, grant)| (grant.is_usable(now), *at)).map(|(_, grant)| grant)
 }
 
-/// Secrets as text in the file, and nowhere else.
+/// Serialises secrets as plain strings, for this file only.
 mod custody {
     use keyward_model::Secret;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -174,7 +174,7 @@ mod custody {
     pub(super) mod maybe {
         use super::{Deserialize, Deserializer, Secret, Serializer};
 
-        #[expect(clippy::ref_option, reason = "serde gives it so")]
+        #[expect(clippy::ref_option, reason = "the signature that serde requires")]
         pub(in super::super) fn serialize<S: Serializer>(
             secret: &Option<Secret<String>>,
             to: S,
@@ -220,11 +220,11 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_private_and_what_ended_leaves_it() {
+    fn file_is_private_and_drops_expired_grants() {
         let home = tempfile::tempdir().unwrap();
         let folder = Folder(home.path().join(FOLDER));
         assert!(ids(&folder).is_empty());
-        assert!(!folder.0.exists(), "who only reads leaves nothing behind");
+        assert!(!folder.0.exists(), "reading creates no directory");
         folder.change(NOW, |grants| grants.extend([grant("a", None, 5), grant("b", Some(1), 60)])).unwrap();
         let mode = |path: &std::path::Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&folder.0), mode(&folder.0.join(FILE))), (0o700, 0o600));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn two_at_once_lose_nothing() {
+    fn concurrent_changes_are_not_lost() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join(FOLDER);
         std::thread::scope(|scope| {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_that_can_be_used_is_taken() {
+    fn picks_newest_usable_grant() {
         let pick = |grants: Vec<Kept>| newest(grants, NOW, |_| true).map(|grant| grant.grant_id);
         assert_eq!(pick(vec![grant("a", Some(1), 5), grant("b", None, 5)]).unwrap(), "b");
         assert_eq!(pick(vec![grant("a", Some(1), 5), grant("b", Some(0), 5), grant("c", None, 0)]).unwrap(), "a");

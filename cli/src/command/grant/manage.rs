@@ -1,4 +1,4 @@
-//! `grant list`, `show`, `renew`, `revoke`: grants as the server knows them.
+//! `grant list`, `show`, `renew` and `revoke`.
 
 use clap::Args;
 use keyward_api::decode;
@@ -14,18 +14,18 @@ use super::{now, secret, words};
 use crate::command::Session;
 use crate::error::CliError;
 
-/// Beginning of a grant's id.
+/// The prefix of grant IDs.
 const ID: &str = "gr_";
-/// Grants on a page of the server's list.
+/// The page size for listing.
 const PAGE: &str = "1000";
 
-/// Which grants to list.
+/// Arguments of `grant list`.
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Those of others, too
+    /// Include the grants of other subjects
     #[arg(long)]
     all: bool,
-    /// Only those for secrets below this folder, as `mount/path/`, or for this secret
+    /// Only grants for this secret, or for secrets below this folder (`mount/path/`)
     name: Option<String>,
 }
 
@@ -39,39 +39,39 @@ pub(crate) struct Which {
     grant: String,
 }
 
-/// What to end.
+/// Arguments of `grant revoke`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Grants of others need the right to administer them.\n\nExamples:\n  keyward grant revoke secret/app/db\n  keyward grant revoke -subject=entity:web -reason='INC-7'"
+    after_help = "Revoking other subjects' grants requires permission to administer grants.\n\nExamples:\n  keyward grant revoke secret/app/db\n  keyward grant revoke -subject=entity:web -reason='INC-7'"
 )]
 pub(crate) struct Revoke {
     #[command(flatten)]
     parts: secret::Parts,
-    /// All grants of ours
+    /// Revoke all of your grants
     #[arg(long, conflicts_with_all = ["grant", "subject", "below", "thumbprint", "workflow_run", "decided_before", "everybody"])]
     all: bool,
-    /// Those of this subject: `entity:NAME`, `token:ACCESSOR`, …
+    /// Revoke the grants of this subject: `entity:NAME`, `token:ACCESSOR`, …
     #[arg(long, value_name = "SUBJECT", conflicts_with = "grant")]
     subject: Option<String>,
-    /// Those for secrets below this folder, as `mount/path/`
+    /// Revoke the grants for secrets below this folder (`mount/path/`)
     #[arg(long, value_name = "FOLDER", conflicts_with = "grant")]
     below: Option<String>,
-    /// Those bound to the key with this thumbprint
+    /// Revoke the grants bound to the key with this thumbprint
     #[arg(long, value_name = "THUMBPRINT", conflicts_with = "grant")]
     thumbprint: Option<String>,
-    /// Those of this workflow run
+    /// Revoke the grants of this workflow run
     #[arg(long, value_name = "ID", conflicts_with = "grant")]
     workflow_run: Option<String>,
-    /// Those decided by rules older than this version
+    /// Revoke the grants issued under a policy version older than this
     #[arg(long, value_name = "VERSION", conflicts_with = "grant")]
     decided_before: Option<String>,
-    /// Those of everybody
+    /// Revoke the grants of all subjects
     #[arg(long, conflicts_with = "grant")]
     everybody: bool,
-    /// Why, for the audit trail
+    /// Reason to record in the audit log
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// A grant's id (`gr_…`), or the secret whose grants of ours end
+    /// A grant ID (`gr_…`), or a secret to revoke your grants for
     #[arg(value_name = "ID|NAME")]
     grant: Option<String>,
 }
@@ -177,7 +177,7 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
         return done(session, ids.len() as u64);
     }
     if selector.is_empty() {
-        let hint = "name a grant or a secret, or say -all for all of ours";
+        let hint = "name a grant or a secret, or pass -all for all of your grants";
         return Err(CliError::Usage(format!("which grants? {hint}")));
     }
     let mut body = json!({ "selector": selector });
@@ -192,7 +192,7 @@ pub(super) fn revoke(session: &mut Session, arguments: &Revoke) -> Result<(), Cl
 }
 
 impl Revoke {
-    /// What the server is to look for.
+    /// The `selector` of the revocation request.
     fn selector(&self, client: &Client) -> Result<Map<String, Value>, CliError> {
         let below = self.below.as_ref().map(|folder| secret::folder_or_one_at(client, folder)).transpose()?;
         let subject = self.all.then(|| "self".to_owned()).or_else(|| self.subject.clone());
@@ -209,7 +209,7 @@ impl Revoke {
 }
 
 impl Which {
-    /// The grant's id; of a secret, that of the newest grant.
+    /// The grant ID; for a secret name, that of its newest grant.
     fn id(&self, session: &Session, client: &Client) -> Result<String, CliError> {
         if self.grant.starts_with(ID) {
             return Ok(self.grant.clone());
@@ -228,7 +228,7 @@ impl Which {
     }
 }
 
-/// The ids of our grants for a secret that can still be used.
+/// The IDs of the caller's grants for a secret that are neither revoked nor expired.
 fn ours(client: &Client, uri: &SecretUri) -> Result<Vec<String>, CliError> {
     let text = uri.to_string();
     let grants = fetch(client, Some(&text), false)?;
@@ -245,7 +245,7 @@ fn active(grant: Grant) -> Option<String> {
     grant.grant_id.filter(|_| !is_over)
 }
 
-/// Drops what can no longer be used.
+/// Removes matching grants from the local file.
 fn forget(session: &Session, is_over: impl Fn(&Kept) -> bool) {
     let Ok(folder) = Folder::of(&session.env) else { return };
     if folder.read().is_ok_and(|grants| grants.iter().any(&is_over)) {
@@ -262,7 +262,7 @@ fn done(session: &mut Session, count: u64) -> Result<(), CliError> {
 }
 
 fn absent(id: &str) -> CliError {
-    CliError::Absent(format!("there is no grant `{id}`"), Some("those there are: `keyward grant list`".into()))
+    CliError::Absent(format!("there is no grant `{id}`"), Some("list them: `keyward grant list`".into()))
 }
 
 fn unknown(error: CliError, id: &str) -> CliError {

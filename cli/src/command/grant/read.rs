@@ -1,4 +1,4 @@
-//! `grant read`: one use of a grant. It is sent once, and nothing else is tried in its place.
+//! `grant read`: one use of a grant. The request is sent once, with no retry or fallback.
 
 use clap::Args;
 use keyward_api::grants::GrantedRead;
@@ -15,27 +15,27 @@ use crate::input;
 use crate::output::Format;
 use crate::output::quoted;
 
-/// What to read.
+/// Arguments of `grant read`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The newest grant for this secret is used, of those that `keyward grant create` keeps. Each read takes one use, also if its answer gets lost.\n\nExample:\n  keyward grant read secret/app/db -field=password"
+    after_help = "Uses the newest grant that `keyward grant create` stored for this secret. Each read consumes one use, even if the response is lost.\n\nExample:\n  keyward grant read secret/app/db -field=password"
 )]
 pub(crate) struct Read {
     #[command(flatten)]
     parts: secret::Parts,
     #[command(flatten)]
     purpose: Purpose,
-    /// A grant's handle that somebody else asked for; `-` for standard input
+    /// Handle of a grant that was requested elsewhere; `-` for standard input
     #[arg(long, value_name = "HANDLE")]
     grant: Option<String>,
     /// The secret, as `mount/path` or a URI
     name: String,
 }
 
-/// What permits a read.
+/// The grant to use for a read.
 struct Permit {
     handle: Secret<String>,
-    /// What is known of the grant, if this machine asked for it.
+    /// The stored grant, if it was requested on this machine.
     kept: Option<Kept>,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     };
     if client.target().wrap_ttl.is_some() {
         return Err(CliError::Usage(format!(
-            "what a grant permits is not wrapped, and nothing was read; to lend a secret: `keyward kv get -wrap-ttl=5m {}`",
+            "a read with a grant cannot be wrapped; nothing was read; to wrap a secret: `keyward kv get -wrap-ttl=5m {}`",
             secret::words(&uri)
         )));
     }
@@ -81,8 +81,8 @@ pub(super) fn run(session: &mut Session, arguments: &Read) -> Result<(), CliErro
     shown
 }
 
-/// The URI of the secret, with the scheme that its grants have: a plain name does not say who keeps the secret, and they do. Nobody
-/// is asked, so that a use is all that is sent.
+/// The URI of the secret with the scheme of its stored grants, since a plain name does not identify the store. The
+/// server is not queried, so that the use is the only request.
 fn as_granted(session: &Session, uri: SecretUri, name: &str) -> SecretUri {
     let below = |uri: &SecretUri| uri.base().split_once("://").map(|(_, below)| below.to_owned());
     let grants = Folder::of(&session.env).and_then(|folder| folder.read()).unwrap_or_default();
@@ -116,7 +116,7 @@ fn permit(session: &mut Session, arguments: &Read, uri: &SecretUri, address: &st
     Ok(Permit { handle: handle.unwrap_or_else(|| Secret::new(String::new())), kept })
 }
 
-/// There is no fitting grant. One that nearly fits is named.
+/// The error for a missing grant; mentions a near match.
 fn none(grants: &[Kept], uri: &SecretUri, purpose: Option<&str>, is_read: impl Fn(&Kept) -> bool) -> CliError {
     let same_secret = |kept: &&Kept| secret::read(&kept.uri).is_some_and(|known| known.base() == uri.base());
     let near = grants.iter().rev().find(|kept| is_read(kept) && same_secret(kept));
@@ -127,7 +127,7 @@ fn none(grants: &[Kept], uri: &SecretUri, purpose: Option<&str>, is_read: impl F
         let name = secret::known(&near.uri);
         hints.push(format!("there is one for: `keyward grant read {name}{}`", purpose.unwrap_or_default()));
     } else if let Some(elsewhere) = elsewhere {
-        hints.push(format!("there is one of another server: -address={}", elsewhere.address.trim_end_matches('/')));
+        hints.push(format!("there is one for another server: -address={}", elsewhere.address.trim_end_matches('/')));
     }
     let purpose = purpose.map(|purpose| format!(" -purpose={}", quoted(purpose))).unwrap_or_default();
     hints.push(format!("get one: `keyward grant create {}{purpose}`", secret::words(uri)));
@@ -156,14 +156,14 @@ fn show(session: &mut Session, read: &GrantedRead, answer: &Value, uri: &SecretU
     session.output.say(&format!("\nversion {} of {}{created}", read.version, secret::name(uri)))
 }
 
-/// What is known of a grant after it was tried.
+/// The state of a grant after an attempted use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     /// This many uses are left.
     Left(Option<u64>),
-    /// Nobody can use it any more.
+    /// The grant is revoked or unknown.
     Over,
-    /// Nothing new.
+    /// No new information.
     Unknown,
 }
 
@@ -178,7 +178,7 @@ impl State {
     }
 }
 
-/// Keeps what was learned. That this cannot be written changes nothing: the server counts.
+/// Updates the stored grant. Write errors are ignored, because the server's count is authoritative.
 fn remember(session: &Session, permit: &Permit, state: State) {
     let Some(id) = permit.kept.as_ref().map(|kept| &kept.grant_id).filter(|_| state != State::Unknown) else { return };
     let change = |grants: &mut Vec<Kept>| match state {
@@ -188,7 +188,7 @@ fn remember(session: &Session, permit: &Permit, state: State) {
     Folder::of(&session.env).and_then(|folder| folder.change(now(), change)).ok();
 }
 
-/// Why nothing was read, what became of the use, and how to go on.
+/// Explains why the read failed, whether a use was consumed, and what to do next.
 fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
     let name = secret::name(uri);
     let again =
@@ -197,12 +197,12 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
     let told = |what: String, hint: String| CliError::Absent(format!("{what}; nothing was read"), Some(hint));
     let lost = || {
         let left = kept.map(|kept| format!("how many uses are left: `keyward grant show {}`\n", kept.grant_id));
-        let what = format!("the answer got lost, and with it maybe a use of the grant for `{name}`");
+        let what = format!("the response was lost and may have consumed a use of the grant for `{name}`");
         told(what, format!("{}to take another use, run the command again", left.unwrap_or_default()))
     };
     let refusal = match error {
         CliError::Refused(refusal) => refusal,
-        // Whatever came back, the request had arrived.
+        // Any response means that the request arrived.
         CliError::Unexpected(_) => return lost(),
         CliError::Unreachable(unreachable) if matches!(unreachable.fault, Fault::Timeout | Fault::Other(_)) => {
             return lost();
@@ -218,7 +218,7 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
         "GRANT_EXPIRED" => grant("has ended"),
         "GRANT_REVOKED" => grant("was revoked"),
         "GRANT_NOT_FOUND" => grant("is not known to the server, or no longer"),
-        "GRANT_SUBJECT_MISMATCH" => grant("belongs to somebody else: log in as who asked for it"),
+        "GRANT_SUBJECT_MISMATCH" => grant("belongs to another subject: log in as the subject that requested it"),
         "GRANT_MISMATCH" => grant("is for another secret, part of it, version or purpose"),
         "GRANT_SUSPENDED" => told(
             format!("the grant for `{name}` is suspended until the server can decide again"),
@@ -240,11 +240,11 @@ fn explain(error: CliError, uri: &SecretUri, kept: Option<&Kept>) -> CliError {
     }
 }
 
-/// The rules changed since the grant was given.
+/// The error for rules that changed after the grant was issued.
 fn denied(refusal: &Refusal, name: &str, uri: &SecretUri) -> CliError {
     let mut hints = server_hints(refusal);
     if refusal.details.decision.is_none() {
         hints.push(format!("why: `keyward authz explain {}`", secret::words(uri)));
     }
-    CliError::Absent(format!("the rules no longer permit to read `{name}`; nothing was read"), Some(hints.join("\n")))
+    CliError::Absent(format!("the rules no longer permit reading `{name}`; nothing was read"), Some(hints.join("\n")))
 }

@@ -1,4 +1,4 @@
-//! Grants in words: what they are for, how often and how long they can still be used.
+//! Formatting of grants for display.
 
 use keyward_model::{SecretUri, Timestamp};
 
@@ -6,26 +6,26 @@ use super::kept::Kept;
 use super::secret;
 use crate::output::{duration, quoted, text_cell};
 
-/// How people write that a grant has no limit of uses.
+/// The word for a grant without a use limit.
 pub(super) const UNLIMITED: &str = "unlimited";
 
-/// How often a grant can be used in all.
+/// Formats a use limit.
 pub(super) fn uses(max: Option<u64>) -> String {
     max.map_or_else(|| UNLIMITED.to_owned(), |max| max.to_string())
 }
 
-/// A time until something ends: seconds only where they matter.
+/// Formats a remaining time; seconds are shown only below a minute.
 pub(super) fn span(seconds: u64) -> String {
     duration(if seconds < 60 { seconds.max(1) } else { seconds - seconds % 60 })
 }
 
-/// A moment without fractions of a second.
+/// Formats a timestamp without fractional seconds.
 pub(super) fn moment(text: Option<&str>) -> String {
     let moment = text.and_then(Timestamp::parse_rfc3339);
     moment.map_or_else(|| text_cell(text), |moment| Timestamp(0).plus_seconds(moment.seconds()).rfc3339())
 }
 
-/// What remains after a use.
+/// Describes the uses and time remaining after a use.
 pub(super) fn remaining(left: Option<u64>, max: Option<u64>, seconds: u64) -> String {
     let time = span(seconds);
     match (left, max) {
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_of_a_grant() {
+    fn formats_remaining_uses() {
         for (left, max, seconds, text) in [
             (Some(1), Some(2), 299, "1 of 2 uses is left, for 4m"),
             (Some(2), Some(3), 59, "2 of 3 uses are left, for 59s"),

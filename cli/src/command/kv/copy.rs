@@ -1,4 +1,4 @@
-//! `kv copy`, `kv move`: secrets at another place. The server does it, so that nobody here sees a value.
+//! `kv copy` and `kv move`. The server does the copying, so values never reach the client.
 
 use std::collections::BTreeMap;
 
@@ -12,36 +12,36 @@ use crate::command::secret::{self, Parts};
 use crate::command::{Session, trim};
 use crate::error::CliError;
 
-/// Secrets that one request copies.
+/// The number of secrets per request.
 const BATCH: usize = 100;
-/// Secrets that a report names.
+/// The maximum number of secrets listed per failure reason.
 const NAMED_MAX: usize = 20;
 
-/// What to copy.
+/// Arguments of `kv copy`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward kv copy secret/app/db team/app/db\n  keyward kv copy -r -all-versions secret/app team/app   (a folder, as often as it takes)"
+    after_help = "Examples:\n  keyward kv copy secret/app/db team/app/db\n  keyward kv copy -r -all-versions secret/app team/app   (a folder; safe to repeat)"
 )]
 pub(crate) struct Copy {
-    /// Copy all versions that can be read, with the labels; without it, the current version
+    /// Copy all readable versions and the custom metadata, not only the current version
     #[arg(long)]
     all_versions: bool,
     #[command(flatten)]
     way: Way,
 }
 
-/// From where to where.
+/// The source and destination.
 #[derive(Args, Debug)]
 pub(crate) struct Way {
     /// All secrets below a folder or mount
     #[arg(long, short)]
     recursive: bool,
-    /// Write a new version where there is something else already
+    /// Write a new version if the destination has a different value
     #[arg(long)]
     overwrite: bool,
     /// The secret, as `mount/path`
     from: String,
-    /// Its new place
+    /// The destination
     to: String,
 }
 
@@ -57,7 +57,7 @@ pub(super) fn shift(session: &mut Session, arguments: &Way) -> Result<(), CliErr
     go(session, arguments, &Deed { operation: json!({ "op": "move" }), did: "moved", to_do: "move" })
 }
 
-/// What is done to each secret.
+/// The operation to apply to each secret, with its verbs for messages.
 struct Deed {
     operation: Value,
     did: &'static str,
@@ -103,21 +103,21 @@ fn one(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Result
     session.output.say(&format!("{} {from} to {to}{already}", deed.did))
 }
 
-/// What a request says was done with one secret.
+/// Describes why an operation failed.
 fn why(result: &OperationResult) -> String {
     let detail = if result.detail.is_empty() { String::new() } else { format!(" ({})", result.detail) };
     let stage = match result.stage.as_str() {
-        "copied" => ". It is at its new place, and was not deleted at the old one",
-        "copied_in_part" => ". Some of its versions are at the new place",
+        "copied" => ". It was copied to the destination but not deleted at the source",
+        "copied_in_part" => ". Some of its versions were copied",
         _ => "",
     };
     if result.code.as_deref() == Some("CAS_MISMATCH") {
-        return format!("there is something else at the new place; -overwrite writes a new version{stage}");
+        return format!("the destination has a different value; -overwrite writes a new version{stage}");
     }
     format!("{}{detail}{stage}", result.title)
 }
 
-/// What came of many.
+/// The totals of a recursive copy or move.
 #[derive(Default)]
 struct Report {
     done: usize,
@@ -130,7 +130,7 @@ fn folder(session: &mut Session, client: &Client, way: &Way, deed: &Deed) -> Res
     let at = |name: &str| secret::folder_or_one_at(client, &format!("{}/", name.trim_end_matches('/')));
     let (from, to) = (at(&way.from)?, at(&way.to)?);
     if to.starts_with(&from) {
-        return Err(CliError::Usage(format!("{} is in {}: choose another place", way.to, way.from)));
+        return Err(CliError::Usage(format!("{} is in {}: choose another destination", way.to, way.from)));
     }
     let (mut report, mut after) = (Report::default(), None::<String>);
     loop {
@@ -221,7 +221,7 @@ impl Report {
                 session.output.hint(&format!("  and {more} more; -format=json has all"));
             }
         }
-        session.output.hint("run the same command again to go on: what is done is not done twice");
+        session.output.hint("run the same command again to continue; finished secrets are skipped");
         Err(CliError::Quiet(2))
     }
 }

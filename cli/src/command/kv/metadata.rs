@@ -1,4 +1,4 @@
-//! `kv metadata`: what is known about a secret apart from its values.
+//! `kv metadata`: the settings and version history of a secret.
 
 use clap::{Args, Subcommand};
 use keyward_api::decode;
@@ -12,19 +12,19 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
 
-/// The parameter by which Keyward says who destroyed a version, and the member that says it.
+/// The query parameter that makes Keyward report who destroyed a version.
 const DESTROYED_BY: &str = "destroyed_by";
 
-/// What to do with it.
+/// The `kv metadata` subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Show settings and versions
     Get(Name),
-    /// Replace settings; what is not named stays, the labels are replaced as a whole
+    /// Set the given settings; custom metadata is replaced as a whole
     Put(Settings),
-    /// Change settings and single labels
+    /// Change settings and individual custom metadata keys
     Patch(Change),
-    /// Remove the secret with all its versions, for good
+    /// Permanently delete the secret and all its versions
     Delete(Name),
 }
 
@@ -33,16 +33,16 @@ pub(crate) enum Command {
 pub(crate) struct Settings {
     #[command(flatten)]
     name: Name,
-    /// Keep this many versions; 0 as the mount says
+    /// Number of versions to keep; 0 uses the mount's setting
     #[arg(long, value_name = "NUMBER")]
     max_versions: Option<u64>,
-    /// Refuse writes that do not say which version they replace
+    /// Require -cas on every write
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     cas_required: Option<bool>,
     /// Delete each version that long after it was written, as in `30m`; 0 for never
     #[arg(long, value_name = "DURATION")]
     delete_version_after: Option<String>,
-    /// A label, `name=value`; may be given more than once
+    /// Custom metadata, `name=value`; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     custom_metadata: Vec<String>,
 }
@@ -52,12 +52,12 @@ pub(crate) struct Settings {
 pub(crate) struct Change {
     #[command(flatten)]
     settings: Settings,
-    /// Remove this label; may be given more than once
+    /// Custom metadata key to remove; may be repeated
     #[arg(long, value_name = "NAME")]
     remove_custom_metadata: Vec<String>,
 }
 
-/// Runs one of them.
+/// Runs a `kv metadata` subcommand.
 pub(super) fn run(session: &mut Session, command: Command) -> Result<(), CliError> {
     match command {
         Command::Get(name) => get(session, &name),
@@ -96,7 +96,7 @@ fn get(session: &mut Session, name: &Name) -> Result<(), CliError> {
     let mut versions: Vec<(u64, &VersionMetadata)> =
         metadata.versions.iter().filter_map(|(number, of)| Some((number.parse().ok()?, of))).collect();
     versions.sort_unstable_by_key(|(number, _)| *number);
-    // Not every server says who, and a column of dashes says nothing.
+    // Not every server reports actors; omit columns that would be empty.
     let named = [0, 1, 2].map(|column| versions.iter().any(|(_, of)| actors(of)[column].is_some()));
     let columns = [
         ("Version", true),
@@ -134,7 +134,7 @@ fn actors(version: &VersionMetadata) -> [Option<&str>; 3] {
     [&version.created_by, &version.deleted_by, &version.destroyed_by].map(|by| by.actor.as_deref())
 }
 
-/// Takes out what OpenBao and Vault say about a parameter that they do not know: the user did not give it.
+/// Removes the warning of OpenBao and Vault about the unknown parameter, which the user did not pass.
 fn forget_warning(body: &mut Value) {
     if let Some(warnings) = body["warnings"].as_array_mut() {
         warnings.retain(|warning| !warning.as_str().is_some_and(|text| text.ends_with(&format!("[{DESTROYED_BY}]"))));
@@ -180,7 +180,7 @@ fn delete(session: &mut Session, name: &Name) -> Result<(), CliError> {
 }
 
 impl Settings {
-    /// Only what was given: what is absent stays as it is on the server.
+    /// The given settings; the server leaves the others unchanged.
     fn body(&self) -> Result<Map<String, Value>, CliError> {
         let mut body = Map::new();
         if let Some(number) = self.max_versions {

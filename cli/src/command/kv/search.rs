@@ -9,16 +9,16 @@ use crate::command::{Session, secret};
 use crate::error::CliError;
 use crate::input;
 
-/// What to look for.
+/// Arguments of `kv search`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  keyward kv search db                          (in all mounts)\n  keyward kv search db secret/prod\n  keyward kv search -label=owner=payments"
 )]
 pub(crate) struct Search {
-    /// Only secrets with this label, `name=value`; may be given more than once
+    /// Only secrets with this label, `name=value`; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     label: Vec<String>,
-    /// A part of the path below the mount, in any case
+    /// Part of the path below the mount, case-insensitive
     word: Option<String>,
     /// The mount or folder to look in
     prefix: Option<String>,
@@ -38,14 +38,14 @@ pub(super) fn search(session: &mut Session, arguments: &Search) -> Result<(), Cl
         sought["prefix"] = secret::folder_or_one_at(&client, &format!("{}/", prefix.trim_end_matches('/')))?.into();
     }
     if sought == json!({}) {
-        return Err(CliError::Usage("say what to look for: a word, a -label, or a mount after an empty word".into()));
+        return Err(CliError::Usage("specify a search: a word, a -label, or a mount after an empty word".into()));
     }
     let mut paths = Vec::new();
     loop {
         let page: SearchPage = client.post("secrets/search", &sought)?.decode();
         paths.extend(page.secrets.into_iter().map(|found| found.path));
         for mount in &page.unavailable {
-            session.output.hint(&format!("{} could not be searched: its store does not answer", printable(mount)));
+            session.output.hint(&format!("{} could not be searched: its store is not responding", printable(mount)));
         }
         session.output.progress(&format!("{} found", paths.len()));
         let Some(next) = page.next else { break };

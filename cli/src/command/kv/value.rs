@@ -1,4 +1,4 @@
-//! `kv put`, `kv get`, `kv patch`: the values.
+//! `kv put`, `kv get` and `kv patch`.
 
 use clap::{Args, ValueEnum};
 use keyward_api::kv::{SecretVersion, WriteOptions};
@@ -42,7 +42,7 @@ pub(crate) struct Get {
     alias: Option<String>,
 }
 
-/// Members to change.
+/// Arguments of `kv patch`.
 #[derive(Args, Debug)]
 pub(crate) struct Patch {
     #[command(flatten)]
@@ -50,10 +50,10 @@ pub(crate) struct Patch {
     /// Write only if this is the current version
     #[arg(long, value_name = "VERSION")]
     cas: Option<u64>,
-    /// `patch` lets the server merge, `rw` reads, merges here and writes; without it, the first, else the second
+    /// `patch` merges on the server; `rw` reads, merges locally and writes [default: `patch`, falling back to `rw`]
     #[arg(long, value_enum)]
     method: Option<How>,
-    /// Remove this member; may be given more than once
+    /// Key to remove; may be repeated
     #[arg(long, value_name = "MEMBER")]
     remove_data: Vec<String>,
     /// As for `put`
@@ -78,7 +78,7 @@ impl Get {
 /// `kv put`.
 pub(super) fn put(session: &mut Session, arguments: &Put) -> Result<(), CliError> {
     let given = input::members(&arguments.data)?;
-    session.exposed(&given.exposed, "`name=-` and `name=@file` keep it out of them");
+    session.exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     let client = session.client()?;
     let mut place = arguments.name.locate(&client)?;
     if arguments.cas.is_some() {
@@ -129,7 +129,7 @@ pub(super) fn get(session: &mut Session, arguments: &Get) -> Result<(), CliError
 /// `kv patch`.
 pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliError> {
     let given = input::members(&arguments.data)?;
-    session.exposed(&given.exposed, "`name=-` and `name=@file` keep it out of them");
+    session.exposed(&given.exposed, "`name=-` and `name=@file` avoid this");
     let client = session.client()?;
     let place = arguments.name.locate(&client)?.versioned()?;
     let mut changes = given.members;
@@ -147,7 +147,7 @@ pub(super) fn patch(session: &mut Session, arguments: &Patch) -> Result<(), CliE
     written(session, &place, &body)
 }
 
-/// Says which values were stored empty: an unset variable in a script looks the same.
+/// Reports empty values, which may come from an unset variable in a script.
 fn empty(session: &mut Session, names: &[String]) {
     for name in names {
         session.output.hint(&format!("note: `{name}` is stored without a value"));
@@ -186,7 +186,7 @@ fn read_then_write(
             data.insert(name, value);
         }
     }
-    // What was read is what is replaced, or nothing is.
+    // Check-and-set ensures that only the version just read is replaced.
     let body = json!({"data": data, "options": options(Some(cas.unwrap_or(version)))});
     Ok(client.put(&place.value(), &body)?.body)
 }
@@ -202,7 +202,7 @@ fn options(cas: Option<u64>) -> Value {
     cas.map_or_else(|| json!({}), |cas| json!({"cas": cas}))
 }
 
-/// Writes what a write came to: the new version.
+/// Prints the result of a write.
 pub(super) fn written(session: &mut Session, place: &SecretPath, body: &Value) -> Result<(), CliError> {
     if body.is_null() {
         return session.output.say(&format!("wrote {}", place.name()));
@@ -210,7 +210,7 @@ pub(super) fn written(session: &mut Session, place: &SecretPath, body: &Value) -
     session.output.envelope(body, &body["data"])
 }
 
-/// The line below a value: which version it is, since when, and what became or will become of it.
+/// Prints the line below a value: its version, creation time and deletion state.
 fn describe(session: &mut Session, place: &SecretPath, data: &SecretVersion) -> Result<(), CliError> {
     let metadata = &data.metadata;
     let version = metadata.version.unwrap_or_default();
@@ -221,7 +221,7 @@ fn describe(session: &mut Session, place: &SecretPath, data: &SecretVersion) -> 
         return session.output.say(&format!("version {version} of {name} was destroyed; its value is gone"));
     }
     let is_gone = data.data.is_none();
-    // A version with a time of deletion is there until then.
+    // A version stays readable until its deletion time.
     let end = match deleted {
         "" => String::new(),
         time if is_gone => format!(", deleted as of {time}"),

@@ -1,4 +1,4 @@
-//! `kv delete`, `undelete`, `destroy`, `rollback`: what becomes of versions.
+//! `kv delete`, `undelete`, `destroy` and `rollback`.
 
 use clap::Args;
 use keyward_api::kv::SecretVersion;
@@ -12,12 +12,12 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
 
-/// What to delete.
+/// Arguments of `kv delete`.
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(flatten)]
     name: Name,
-    /// These versions instead of the current one, with commas
+    /// Comma-separated versions to delete instead of the current one
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',')]
     versions: Vec<u64>,
 }
@@ -27,12 +27,12 @@ pub(crate) struct Delete {
 pub(crate) struct Several {
     #[command(flatten)]
     name: Name,
-    /// The versions, with commas
+    /// Comma-separated versions
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', required = true)]
     versions: Vec<u64>,
 }
 
-/// Where to go back to.
+/// Arguments of `kv rollback`.
 #[derive(Args, Debug)]
 pub(crate) struct Rollback {
     #[command(flatten)]
@@ -60,13 +60,13 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
 /// `kv undelete`.
 pub(super) fn undelete(session: &mut Session, arguments: &Several) -> Result<(), CliError> {
     let client = session.client()?;
-    post(session, &client, &arguments.name, &arguments.versions, "undelete", "brought back")
+    post(session, &client, &arguments.name, &arguments.versions, "undelete", "undeleted")
 }
 
 /// `kv destroy`.
 pub(super) fn destroy(session: &mut Session, arguments: &Several) -> Result<(), CliError> {
     let client = session.client()?;
-    post(session, &client, &arguments.name, &arguments.versions, "destroy", "destroyed for good:")
+    post(session, &client, &arguments.name, &arguments.versions, "destroy", "permanently destroyed")
 }
 
 fn post(
@@ -99,12 +99,15 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
         CliError::Absent(format!("version {wanted} of `{}` {why}: there is nothing to go back to", place.name()), hint)
     };
     let Some(old) = old else {
-        return Err(gone("is not there", Some(format!("see what is: `keyward kv metadata get {}`", place.name()))));
+        return Err(gone(
+            "is not there",
+            Some(format!("list the versions: `keyward kv metadata get {}`", place.name())),
+        ));
     };
     if old.metadata.destroyed {
         return Err(gone("was destroyed", None));
     }
-    // A version that is yet to end has a time of deletion, too. It also has its value.
+    // Check the value, not the deletion time, which may be in the future.
     let Some(data) = old.data else {
         let undo = format!("first: `keyward kv undelete -versions={wanted} {}`", place.name());
         return Err(gone("is deleted", Some(undo)));

@@ -1,4 +1,4 @@
-//! `login -method=oidc`: sends the browser to the provider, and takes its redirect on a port of this machine.
+//! `login -method=oidc`: opens the provider's login page in a browser and receives the redirect on a local port.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -32,7 +32,7 @@ const PATH: &str = "/oidc/callback";
 
 type Query = BTreeMap<String, String>;
 
-/// Runs the flow, and gives the server's answer with the token.
+/// Runs the flow and returns the server's login response.
 pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) -> Result<Value, CliError> {
     let option = |name: &str, default: &str| attempt.body[name].as_str().unwrap_or(default).to_owned();
     let wrong = |text: &str| CliError::Usage(text.to_owned());
@@ -52,10 +52,10 @@ pub(super) fn log_in(session: &mut Session, client: &Client, attempt: &Attempt) 
     let asked = json!({ "role": option("role", ""), "redirect_uri": redirect_uri, "client_nonce": nonce });
     let answer = client.plain().put(&format!("{flow}/auth_url"), &asked)?;
     let url = answer.data::<OidcAuthUrl>().and_then(|data| Url::parse(&data.auth_url?).ok());
-    // The desktop would open any other scheme with some program.
+    // The desktop would pass any other scheme to an arbitrary program.
     let url = url.filter(|url| matches!(url.scheme(), "https" | "http")).ok_or_else(|| {
         let hint = format!("an administrator adds {redirect_uri} to allowed_redirect_uris of the role");
-        CliError::Absent("the server gives no address to log in at".into(), Some(hint))
+        CliError::Absent("the server returned no login URL".into(), Some(hint))
     })?;
     session.output.hint(&format!("log in with your browser at\n\n    {url}\n"));
     if !skips && open(&url).is_err() {
@@ -99,7 +99,7 @@ async fn redirect(listener: TcpListener, state: &str) -> std::io::Result<Query> 
     }
 }
 
-/// Answers one request, and then passes it on if it is the redirect.
+/// Serves one request and forwards its query if it is the redirect.
 async fn serve(stream: tokio::net::TcpStream, state: String, sender: mpsc::Sender<Query>) {
     let found = std::sync::OnceLock::new();
     let service = service_fn(|request: Request<Incoming>| {

@@ -1,4 +1,4 @@
-//! Methods whose credential somebody else issued: a JWT, a service account, a certificate, a session at an OIDC provider.
+//! Auth methods with externally issued credentials: JWT, Kubernetes service account, certificate and OIDC.
 
 use keyward_model::text::pasted;
 use keyward_sdk::files::service_account_token;
@@ -12,9 +12,9 @@ use crate::input;
 /// One such method.
 pub(super) struct Method {
     pub(super) name: &'static str,
-    /// Its arguments, beside `mount`.
+    /// Its parameters, apart from `mount`.
     takes: &'static [&'static str],
-    /// What `auth help` says about it.
+    /// The text for `auth help`.
     pub(super) help: &'static str,
 }
 
@@ -64,7 +64,7 @@ pub(super) const METHODS: [Method; 4] = [
 ];
 
 impl Method {
-    /// Makes the request of the words that somebody gave.
+    /// Builds the login request from the arguments.
     pub(super) fn attempt(
         &self,
         session: &mut Session,
@@ -75,7 +75,7 @@ impl Method {
         let is_taken =
             |word: &String| word.split_once('=').is_some_and(|(key, _)| key == "mount" || takes.contains(&key));
         if !words.iter().all(|word| word == "-" || word.starts_with('@') || is_taken(word)) {
-            // The word is not repeated, since it may be the token.
+            // The argument is not echoed, since it may be the token.
             return Err(CliError::Usage(format!("`-method={name}` takes {}=…", takes.join("=…, "))));
         }
         let given = input::members(words)?;

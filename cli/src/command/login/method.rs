@@ -1,4 +1,4 @@
-//! Login methods by name, and the request that each makes of what somebody gave.
+//! Auth methods by name, and the construction of their login requests.
 
 use keyward_model::text::pasted;
 use serde_json::{Map, Value};
@@ -8,16 +8,16 @@ use crate::command::{Session, auth};
 use crate::error::CliError;
 use crate::input;
 
-/// A method whose callers show a name and a secret.
+/// A method that authenticates with a name and a secret.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Method {
-    /// What `-method` and `auth enable` call it.
+    /// The name for `-method` and `auth enable`.
     pub(crate) name: &'static str,
-    /// The argument that says who logs in.
+    /// The parameter that identifies the user or role.
     who: &'static str,
     /// The argument with the secret.
     secret: &'static str,
-    /// What `auth help` says about it.
+    /// The text for `auth help`.
     pub(crate) help: &'static str,
 }
 
@@ -49,44 +49,44 @@ const METHODS: [Method; 2] = [
     },
 ];
 
-/// Methods of other servers, whose callers give a user name and a password, too.
+/// Methods of other servers that also take a user name and a password.
 const BY_PASSWORD: [&str; 3] = ["ldap", "okta", "radius"];
 
-/// The other methods of OpenBao and Vault. What they want is sent as it was given.
+/// The other methods of OpenBao and Vault. Their parameters are sent unchanged.
 const OTHERS: [&str; 5] = ["alicloud", "aws", "azure", "gcp", "github"];
 
-/// A user name that nobody has. What a method says to it shows that the method is there.
+/// A nonexistent user name, used to probe whether the method is mounted.
 const NOBODY: &str = "nobody-at-all";
 
 /// A login, ready to be sent.
 pub(super) struct Attempt {
     /// The method's name.
     pub(super) method: String,
-    /// Where it is mounted, below `auth/`.
+    /// The mount path below `auth/`.
     pub(super) mount: String,
-    /// Who logs in, if the method has names.
+    /// The user name or role ID, if the method has one.
     pub(super) who: Option<String>,
-    /// Where the request goes.
+    /// The request path.
     pub(super) path: String,
-    /// A path that exists if the method does, whoever logs in.
+    /// A path that exists whenever the method is mounted, regardless of the user.
     pub(super) probe: String,
-    /// What is sent.
+    /// The request body.
     pub(super) body: Value,
 }
 
-/// The method called `name`, whatever its case. A plugin of another server may have any name, which is kept.
+/// Normalises the name of a known method to lower case. Other names are unchanged, since plugins may have any name.
 pub(crate) fn canonical(name: &str) -> String {
     let name = pasted(name).trim_matches('/');
     let lower = name.to_lowercase();
     if is_known(&lower) { lower } else { name.to_owned() }
 }
 
-/// Whether this is a method that we have heard of.
+/// Whether this is a known method.
 pub(super) fn is_known(name: &str) -> bool {
     name == "token" || named(name).is_some() || offered().any(|(own, _)| own == name) || OTHERS.contains(&name)
 }
 
-/// The methods that Keyward has beside tokens, each with what `auth help` says.
+/// Keyward's methods other than tokens, each with its `auth help` text.
 pub(crate) fn offered() -> impl Iterator<Item = (&'static str, &'static str)> {
     let issued = issued::METHODS.iter().map(|method| (method.name, method.help));
     METHODS.iter().map(|method| (method.name, method.help)).chain(issued)
@@ -97,7 +97,7 @@ fn named(name: &str) -> Option<&'static Method> {
     METHODS.iter().find(|method| method.name == like)
 }
 
-/// What somebody meant who gave the name of a method or its arguments, but no `-method`.
+/// Suggests the missing `-method` flag when the arguments name a method or its parameter.
 pub(super) fn meant(words: &[String]) -> Option<String> {
     if let Some(method) = issued::METHODS.iter().find(|method| words.iter().any(|word| word == method.name)) {
         return Some(format!("-method={}", method.name));
@@ -109,10 +109,10 @@ pub(super) fn meant(words: &[String]) -> Option<String> {
     Some(format!("-method={} {}=…", method.name, method.who))
 }
 
-/// Makes the request of the words that somebody gave, and asks for the secret if it is not among them.
+/// Builds the login request from the arguments, and prompts for the secret if it is missing.
 ///
 /// # Errors
-/// Something is missing, or is none of what the method takes.
+/// A parameter is missing or unknown.
 pub(super) fn attempt(
     session: &mut Session,
     name: String,
@@ -143,7 +143,7 @@ fn by_name(
     check(&name, method, words)?;
     let given = input::members(words)?;
     let mut members = given.members;
-    // `vault` takes the path among the arguments, too.
+    // `vault` also accepts the path as a parameter.
     let inner = text(&mut members, "mount")?;
     let mount = auth::place(path.or(inner.as_deref()).unwrap_or(&name))?.to_owned();
     let caller = text(&mut members, who)?.map(|caller| pasted(&caller).to_owned()).unwrap_or_default();
@@ -152,19 +152,19 @@ fn by_name(
     }
     let in_view = given.exposed.iter().any(|name| name == secret);
     if in_view {
-        session.exposed(&[secret.to_owned()], "leave it out and it is asked for");
+        session.exposed(&[secret.to_owned()], "omit it to be prompted");
     }
     let key = match text(&mut members, secret)? {
         Some(key) if in_view || !session.global.only_shows() => key,
         _ => input::hidden(secret)?.to_string(),
     };
     if name == method.name {
-        // An object may come from another answer, as that which made the secret id.
+        // Drop extra fields: the input may be a whole response, such as the one that created the secret ID.
         members.clear();
     }
     let login = format!("auth/{mount}/login");
     let (path, probe) = if who == "username" {
-        // A password may begin or end with a blank.
+        // A password may begin or end with a space.
         let password = key.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
         if password.is_empty() {
             return Err(CliError::Usage(format!("nothing was given for the {secret}")));
@@ -173,7 +173,7 @@ fn by_name(
         (format!("{login}/{caller}"), format!("{login}/{NOBODY}"))
     } else {
         members.insert(who.into(), caller.as_str().into());
-        // A role may do without.
+        // A role may not require a secret ID.
         if !pasted(&key).is_empty() {
             members.insert(secret.into(), pasted(&key).into());
         }
@@ -182,12 +182,12 @@ fn by_name(
     Ok(Attempt { method: name, mount, who: Some(caller), path, probe, body: Value::Object(members) })
 }
 
-/// Refuses words that are none of the method's, before anything is read or asked.
+/// Rejects unknown parameters before reading input or prompting.
 fn check(name: &str, method: &Method, words: &[String]) -> Result<(), CliError> {
     let Method { who, secret, .. } = *method;
     for word in words.iter().filter(|word| *word != "-" && !word.starts_with('@')) {
         match word.split_once('=') {
-            // The word is not repeated, since it may be the secret.
+            // The argument is not echoed, since it may be the secret.
             None => {
                 return Err(CliError::Usage(format!(
                     "`{who}` is given with its name: keyward login -method={name} {who}=…"
@@ -202,18 +202,18 @@ fn check(name: &str, method: &Method, words: &[String]) -> Result<(), CliError> 
     Ok(())
 }
 
-/// Takes the text `name` out of what was given.
+/// Removes the string parameter `name` and returns it.
 pub(super) fn text(members: &mut Map<String, Value>, name: &str) -> Result<Option<String>, CliError> {
     match members.remove(name) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
         Some(Value::Number(number)) => Ok(Some(number.to_string())),
         Some(Value::Array(_)) => Err(CliError::Usage(format!("`{name}` is given more than once"))),
-        Some(_) => Err(CliError::Usage(format!("`{name}` is no text"))),
+        Some(_) => Err(CliError::Usage(format!("`{name}` is not a string"))),
     }
 }
 
-/// Files and pipes end in a line end that belongs to no value.
+/// Removes the trailing newline that files and pipes add.
 fn without_line_end(value: &mut Value) {
     if let Value::String(text) = value {
         text.truncate(text.trim_end_matches(['\r', '\n']).len());

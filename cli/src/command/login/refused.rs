@@ -1,4 +1,4 @@
-//! Why a login failed, in one sentence for whoever tried it.
+//! Explanations of failed logins.
 
 use keyward_api::mounts::VisibleMounts;
 use keyward_model::text::printable;
@@ -7,8 +7,8 @@ use keyward_sdk::{Client, Error, Refusal};
 use super::method::{Attempt, is_known, offered};
 use crate::error::CliError;
 
-/// Says what `error` means for a login. Servers answer 403 to a name that is locked and to a method that they do not have, so
-/// that they are asked once more, without any secret, which of the two it is.
+/// Explains a login error. Servers return 403 both for a locked user and for a missing method, so a second request
+/// without credentials tells them apart.
 pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> CliError {
     let CliError::Refused(refusal) = error else { return error };
     if let Some(id) = &refusal.details.decision {
@@ -33,8 +33,8 @@ pub(super) fn explain(client: &Client, attempt: &Attempt, error: CliError) -> Cl
         403 if attempt.who.is_some() => CliError::Absent(
             format!("`{who}` cannot log in at the moment, whatever the secret"),
             Some(
-                "after several wrong ones the server waits, 15 minutes unless it is set otherwise\n\
-                 an administrator can end that sooner: `keyward read sys/locked-users` shows who waits\n\
+                "repeated failed logins lock the user out, for 15 minutes by default\n\
+                 an administrator can unlock the user: `keyward read sys/locked-users` lists locked users\n\
                  or the user is disabled, or may not log in from this machine's address"
                     .into(),
             ),
@@ -50,7 +50,7 @@ fn no_name(who: &str) -> CliError {
     )
 }
 
-/// Whether the server has the method. Without an answer it is taken to be there.
+/// Whether the method is mounted. Assumes so if the server does not respond.
 fn exists(client: &Client, attempt: &Attempt) -> bool {
     !matches!(client.get(&attempt.probe, &[]), Ok(None) | Err(Error::Refused(Refusal { status: 403 | 404, .. })))
 }
@@ -60,11 +60,11 @@ fn no_method(client: &Client, attempt: &Attempt) -> CliError {
     let text = if is_known(method) || method != mount {
         format!("this server has no login method at `auth/{mount}/`")
     } else {
-        format!("`{method}` is no login method of this server")
+        format!("`{method}` is not a login method of this server")
     };
     let mut hints =
         vec!["methods: token, userpass, approle, jwt, oidc, kubernetes, cert; one at another path: -method=userpass -path=PATH".to_owned()];
-    // What a server shows to everybody.
+    // The mounts listed for unauthenticated clients.
     let shown =
         client.get("sys/internal/ui/mounts", &[]).ok().flatten().and_then(|response| response.data::<VisibleMounts>());
     let shown: Vec<_> = shown

@@ -1,4 +1,4 @@
-//! Mounts whose secrets stand in another store: what it is told of that store, and how it is.
+//! `secrets store`: the settings and health of the external store behind a mount.
 
 use clap::Args;
 use keyward_api::decode;
@@ -11,11 +11,11 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::text_cell;
 
-/// Another store, and how the server logs in there.
+/// The location of an external store and the server's credentials for it.
 #[derive(Args, Debug)]
 pub(crate) struct Elsewhere {
-    /// For `openbao` and `hashicorp`: the URL of the store. For `yaml` and `file`: a path below the folder that the server's
-    /// configuration names
+    /// For `openbao` and `hashicorp`: the URL of the store. For `yaml` and `file`: a path below the directory set in
+    /// the server's configuration
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// The path of the KV engine in the store
@@ -24,27 +24,27 @@ pub(crate) struct Elsewhere {
     /// The namespace in the store
     #[arg(long, value_name = "NAMESPACE")]
     store_namespace: Option<String>,
-    /// Certificates of the store's authority, a PEM file on this machine
+    /// CA certificates of the store, a local PEM file
     #[arg(long, value_name = "FILE")]
     store_ca_cert: Option<String>,
-    /// Where AppRole is mounted in the store [default: approle]
+    /// Mount path of AppRole in the store [default: approle]
     #[arg(long, value_name = "MOUNT")]
     store_auth_mount: Option<String>,
-    /// The id of the server's AppRole in the store
+    /// The server's AppRole role ID in the store
     #[arg(long, value_name = "ID")]
     role_id: Option<String>,
     /// A secret id of that AppRole: `-` reads it from standard input, `@FILE` from a file
     #[arg(long, value_name = "-", conflicts_with = "token_file")]
     secret_id: Option<String>,
-    /// A file with a token of the store, in place of an AppRole; `-` is standard input
+    /// File with a token for the store, instead of an AppRole; `-` is standard input
     #[arg(long, value_name = "FILE", conflicts_with = "role_id")]
     token_file: Option<String>,
 }
 
-/// A mount whose secrets stand elsewhere, and what is to change there.
+/// Arguments of `secrets store`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  keyward secrets store legacy                                   (shows where, and whether it answers)\n  keyward secrets store -role-id=ID -secret-id=- legacy          (sets new credentials)"
+    after_help = "Examples:\n  keyward secrets store legacy                                   (shows its location and health)\n  keyward secrets store -role-id=ID -secret-id=- legacy          (sets new credentials)"
 )]
 pub(crate) struct Store {
     #[command(flatten)]
@@ -54,10 +54,10 @@ pub(crate) struct Store {
 }
 
 impl Elsewhere {
-    /// The member `store` of a request for a mount of this type; `None` where no flag asks for one.
+    /// The `store` field of a request for a mount of this type; `None` if no flag sets it.
     ///
     /// # Errors
-    /// A file cannot be read; the secret stands in the arguments.
+    /// A file cannot be read, or the secret ID was given on the command line.
     pub(super) fn body(&self, engine: &str) -> Result<Option<Value>, CliError> {
         let is_url = self.store.as_ref().is_none_or(|store| store.contains("://"));
         let in_files = matches!(engine, "yaml" | "file") || (engine.is_empty() && !is_url);
@@ -82,7 +82,7 @@ impl Elsewhere {
             (Some(word), _) => {
                 let file = word.strip_prefix('@').ok_or_else(|| {
                     CliError::Usage(
-                        "a secret id in the arguments is seen by all who list processes: `-secret-id=-` reads it from \
+                        "a secret id in the arguments is visible in the process list: `-secret-id=-` reads it from \
                          standard input, `-secret-id=@FILE` from a file"
                             .into(),
                     )
@@ -99,17 +99,17 @@ impl Elsewhere {
     }
 }
 
-/// Shows where the secrets of a mount stand, or changes how the server gets there.
+/// Shows the external store of a mount, or changes its settings.
 ///
 /// # Errors
-/// Refused, or what is given does not work.
+/// The request fails, or the new settings do not work.
 pub(super) fn run(session: &mut Session, arguments: &Store) -> Result<(), CliError> {
     let path = trim(&arguments.path);
     let client = session.client()?;
     let url = format!("sys/mounts/{path}/store");
     if let Some(store) = arguments.elsewhere.body("")? {
         client.plain().post(&url, &store)?;
-        return session.output.say(&format!("{path}/ has its secrets from there from now on"));
+        return session.output.say(&format!("{path}/ now uses the new store settings"));
     }
     let body = client.get(&url, &[])?.map_or(Value::Null, |answer| answer.body);
     if session.output.wrapped(&body)? {

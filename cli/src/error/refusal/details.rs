@@ -1,5 +1,5 @@
-//! What a server of ours says about a refusal beside its words: a code, what is missing, and the decision's id. It stands in the
-//! problem documents of native endpoints, and in header fields on Vault's paths.
+//! Keyward's error details: the code, a hint and the decision ID. Native endpoints send them in a problem document,
+//! Vault's paths in headers.
 
 use keyward_model::text::printable;
 use keyward_sdk::{Refusal, TokenSent};
@@ -13,7 +13,7 @@ pub(crate) fn server_hints(refusal: &Refusal) -> Vec<String> {
     refusal.details.hint.iter().map(|hint| printable(hint)).chain(decision).collect()
 }
 
-/// What a problem document means that says more than its status.
+/// Explains a problem document whose code is more specific than its status.
 pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)> {
     let code = refusal.details.code.as_deref().filter(|_| refusal.details.is_problem)?;
     let said = refusal.errors.join("; ");
@@ -39,14 +39,14 @@ pub(super) fn explain_problem(refusal: &Refusal) -> Option<(String, Vec<String>)
                 "see what is mounted: `keyward secrets list`".into(),
             ],
         ),
-        // Their status says it all.
+        // The status is specific enough.
         ("SEALED" | "RATE_LIMITED" | "PAYLOAD_TOO_LARGE", _) => return None,
         _ if refusal.status >= 500 => return None,
         _ => (format!("{} ({code})", lower(&said)), Vec::new()),
     })
 }
 
-/// `text` as the middle of a sentence, unless it begins with an abbreviation.
+/// Lower-cases the first letter of `text`, unless it begins with an abbreviation.
 pub(crate) fn lower(text: &str) -> String {
     let mut letters = text.chars();
     match (letters.next(), letters.next()) {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_document_is_told() {
+    fn explains_problem_document() {
         let problem = |code: &str| {
             json!({"type": format!("{PROBLEM_TYPE_PREFIX}{code}"), "title": "A title", "code": code, "hint": "needs the purpose `x`",
                 "decision_id": "ev_1"})

@@ -1,4 +1,5 @@
-//! `authz policy check`, `write`, `delete`, `activate`, `rollback`: the server says what a change means before it is made.
+//! `authz policy check`, `write`, `delete`, `activate` and `rollback`. The server reports the effect of a change before
+//! it is applied.
 
 use std::path::Path;
 
@@ -13,25 +14,25 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
 
-/// What to do where the rules changed under a command that looks at them first.
-const AGAIN: &str = "run the command again: it shows what the change means now";
+/// The hint for rules that changed between validation and activation.
+const AGAIN: &str = "run the command again to see the current effect of the change";
 
 /// A file to check.
 #[derive(Args, Debug)]
-#[command(after_help = "Exit codes: 0 it can be written, 1 it cannot, else as other commands.")]
+#[command(after_help = "Exit codes: 0 if the document is valid, 1 if it is not, otherwise as for other commands.")]
 pub(crate) struct Check {
-    /// `[NAME] FILE`; `-` for standard input. Without a name, that of the file counts
+    /// `[NAME] FILE`; `-` for standard input. The name defaults to the file's name
     #[arg(required = true, num_args = 1..=2, value_names = ["NAME", "FILE"])]
     words: Vec<String>,
 }
 
-/// How much is agreed to beforehand.
+/// Flags that skip confirmations.
 #[derive(Args, Debug)]
 pub(crate) struct Consent {
-    /// Do not ask
+    /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Also if our own token loses rights by it; asks nothing
+    /// Proceed even if your own token loses permissions; implies -yes
     #[arg(long)]
     force: bool,
 }
@@ -39,12 +40,12 @@ pub(crate) struct Consent {
 /// A document to write.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Example, payments.json:\n  keyward authz policy write payments payments.json\n  keyward authz policy rollback                      (takes it back)"
+    after_help = "Example, payments.json:\n  keyward authz policy write payments payments.json\n  keyward authz policy rollback                      (undoes it)"
 )]
 pub(crate) struct Write {
     #[command(flatten)]
     consent: Consent,
-    /// Keep it as a draft, which `activate` puts in force
+    /// Save it as a draft, to be applied with `activate`
     #[arg(long, conflicts_with_all = ["yes", "force"])]
     draft: bool,
     /// The document's name
@@ -53,7 +54,7 @@ pub(crate) struct Write {
     file: String,
 }
 
-/// A document to take away.
+/// Arguments of `authz policy delete`.
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
     #[command(flatten)]
@@ -71,12 +72,12 @@ pub(crate) struct Activate {
     id: String,
 }
 
-/// Where to go back to.
+/// Arguments of `authz policy rollback`.
 #[derive(Args, Debug)]
 pub(crate) struct Rollback {
     #[command(flatten)]
     consent: Consent,
-    /// Why, for the audit trail
+    /// Reason to record in the audit log
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
     /// The version (`pv_…`) [default: the one before]
@@ -110,8 +111,8 @@ pub(super) fn write(session: &mut Session, arguments: &Write) -> Result<(), CliE
     tell(session, &found, &[(name, file)])?;
     if arguments.draft {
         let id = propose(&client, &changes, &found)?;
-        session.output.hint(&format!("put it in force: `keyward authz policy activate {id}`"));
-        return session.output.say(&format!("kept as the draft {id}; nothing was changed"));
+        session.output.hint(&format!("activate it: `keyward authz policy activate {id}`"));
+        return session.output.say(&format!("saved as draft {id}; nothing was changed"));
     }
     put_in_force(session, &client, &arguments.consent, &changes, &found)
 }
@@ -129,7 +130,7 @@ pub(super) fn delete(session: &mut Session, arguments: &Delete) -> Result<(), Cl
 pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let absent = || {
-        let hint = "those there are: `keyward authz policy list -drafts`";
+        let hint = "list them: `keyward authz policy list -drafts`";
         CliError::Absent(format!("there is no draft `{}`", arguments.id), Some(hint.into()))
     };
     let draft: Draft = match client.get(&format!("policies/drafts/{}", arguments.id), &[]) {
@@ -139,7 +140,12 @@ pub(super) fn activate(session: &mut Session, arguments: &Activate) -> Result<()
     let found = validate(&client, &draft.changes)?;
     tell(session, &found, &[])?;
     consent(session, &arguments.consent, &found)?;
-    let answer = start(&client, &arguments.id, &arguments.consent, "a draft is for one version; write it again")?;
+    let answer = start(
+        &client,
+        &arguments.id,
+        &arguments.consent,
+        "a draft applies only to the version it was written for; write it again",
+    )?;
     done(session, &answer)
 }
 
@@ -161,7 +167,7 @@ pub(super) fn rollback(session: &mut Session, arguments: &Rollback) -> Result<()
     done(session, &answer)
 }
 
-/// A document as the server takes it. Line ends of Windows become those of everybody else; lines and columns stay.
+/// Builds a document for the server. CRLF becomes LF, which preserves line and column numbers.
 fn document(name: &str, file: &str) -> Result<Value, CliError> {
     let text = input::document(file)?.replace("\r\n", "\n");
     let mut document = json!({"name": name, "text": text});
@@ -172,7 +178,7 @@ fn document(name: &str, file: &str) -> Result<Value, CliError> {
     Ok(document)
 }
 
-/// The name that a file without one gets: `payments` for `rules/payments.json`.
+/// Derives a document name from a file name: `payments` for `rules/payments.json`.
 fn name_of(file: &str) -> String {
     let stem = Path::new(file).file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '_' | '-');
@@ -185,10 +191,10 @@ fn validate(client: &Client, changes: &Value) -> Result<Response, CliError> {
     Ok(client.post("policies/validate", &json!({ "changes": changes }))?)
 }
 
-/// Says what the server found: errors with their place, else who gains and who loses what.
+/// Prints the validation result: warnings, and the permissions gained and lost.
 ///
 /// # Errors
-/// There are errors.
+/// The change is invalid; the error lists the locations.
 fn tell(session: &mut Session, found: &Response, files: &[(&str, &str)]) -> Result<(), CliError> {
     let validation: Validation = found.decode();
     let place = |of: &Diagnostic| {
@@ -215,8 +221,8 @@ fn tell(session: &mut Session, found: &Response, files: &[(&str, &str)]) -> Resu
     if !validation.valid {
         let lines: Vec<_> =
             validation.errors.iter().map(|error| format!("{}: {}", place(error), printable(&error.text))).collect();
-        let lines = if lines.is_empty() { vec!["the server does not say what is wrong".into()] } else { lines };
-        return Err(CliError::Server(format!("nothing was changed, since there are errors\n{}", lines.join("\n"))));
+        let lines = if lines.is_empty() { vec!["the server gave no details".into()] } else { lines };
+        return Err(CliError::Server(format!("nothing was changed because of errors\n{}", lines.join("\n"))));
     }
     effects(session, &validation, &found.body)
 }
@@ -231,7 +237,7 @@ fn effects(session: &mut Session, validation: &Validation, body: &Value) -> Resu
         }
     }
     if rows.is_empty() {
-        return session.output.say("nobody gains or loses anything");
+        return session.output.say("no permissions change");
     }
     if session.output.format() == Format::Table && session.output.field().is_none() {
         return session.output.rows(body, &["Who", "", "Right", "Secret", "Why"], &rows);
@@ -250,29 +256,29 @@ fn put_in_force(
     consent(session, given, found)?;
     let id = propose(client, changes, found)?;
     let answer = start(client, &id, given, AGAIN).inspect_err(|_| {
-        // What was not put in force is not left lying about. If this fails, too, `list -drafts` shows it.
+        // Withdraw the unused draft. If that fails too, `list -drafts` shows it.
         client.post(&format!("policies/drafts/{id}/withdraw"), &json!({})).ok();
     })?;
     done(session, &answer)
 }
 
-/// Makes sure that somebody wants the change.
+/// Obtains confirmation for the change.
 fn consent(session: &mut Session, given: &Consent, found: &Response) -> Result<(), CliError> {
     if found.decode::<Validation>().loses_own && !given.force {
-        session.output.hint("your own token loses rights by this");
-        return Err(CliError::Usage("nothing was changed; -force does it nevertheless".into()));
+        session.output.hint("your own token would lose permissions");
+        return Err(CliError::Usage("nothing was changed; pass -force to proceed anyway".into()));
     }
-    if given.yes || given.force { Ok(()) } else { agree("put it in force? (yes/no)") }
+    if given.yes || given.force { Ok(()) } else { agree("activate it? (yes/no)") }
 }
 
 fn agree(question: &str) -> Result<(), CliError> {
     if !input::is_attended() {
-        return Err(CliError::Usage("nothing was changed: nobody is there to ask; -yes does it".into()));
+        return Err(CliError::Usage("nothing was changed: no terminal to confirm; pass -yes".into()));
     }
     if input::agreed(question, "yes")? { Ok(()) } else { Err(CliError::Usage("nothing was changed".into())) }
 }
 
-/// Makes a draft of what was checked, for the version that it was checked against.
+/// Creates a draft of the validated changes, based on the version they were validated against.
 fn propose(client: &Client, changes: &Value, found: &Response) -> Result<String, CliError> {
     let body = json!({"changes": changes, "base_version": found.decode::<Validation>().base_version});
     let answer = client.post("policies/drafts", &body).map_err(|error| explain(error.into(), AGAIN))?;
@@ -286,17 +292,16 @@ fn start(client: &Client, id: &str, given: &Consent, late: &str) -> Result<Respo
 
 fn explain(error: CliError, late: &str) -> CliError {
     match error {
-        CliError::Refused(refusal) if refusal.is("POLICY_VERSION_CONFLICT") => CliError::Absent(
-            "somebody else changed the rules in between; nothing was changed".into(),
-            Some(late.to_owned()),
-        ),
+        CliError::Refused(refusal) if refusal.is("POLICY_VERSION_CONFLICT") => {
+            CliError::Absent("the rules were changed concurrently; nothing was changed".into(), Some(late.to_owned()))
+        }
         CliError::Refused(refusal) if refusal.is("POLICY_NEEDS_FORCE") => CliError::Absent(
-            "your own token loses rights by this; nothing was changed".into(),
-            Some("-force does it nevertheless".into()),
+            "your own token would lose permissions; nothing was changed".into(),
+            Some("pass -force to proceed anyway".into()),
         ),
         CliError::Refused(refusal) if refusal.is("POLICY_NOT_FOUND") => CliError::Absent(
             "there is no such version to go back to; nothing was changed".into(),
-            Some("those there are: `keyward authz policy list -history`".into()),
+            Some("list them: `keyward authz policy list -history`".into()),
         ),
         other => other,
     }
@@ -304,7 +309,7 @@ fn explain(error: CliError, late: &str) -> CliError {
 
 fn done(session: &mut Session, answer: &Response) -> Result<(), CliError> {
     let version = printable(answer.decode::<ActiveVersion>().version.as_deref().unwrap_or("null"));
-    session.output.hint("take it back: `keyward authz policy rollback`");
+    session.output.hint("undo it: `keyward authz policy rollback`");
     session.output.say(&format!("version {version} is in force"))
 }
 
@@ -313,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_has_a_name() {
+    fn derives_name_from_file() {
         for (file, name) in [
             ("rules/payments.json", "payments"),
             ("My Rules.cedar", "my-rules"),

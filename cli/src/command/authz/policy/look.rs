@@ -10,13 +10,13 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::output::{Format, cell};
 
-/// What to list.
+/// Arguments of `authz policy list`.
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Changes that wait to be put in force
+    /// List the drafts awaiting activation
     #[arg(long)]
     drafts: bool,
-    /// The versions that there were, for `rollback`
+    /// List past versions, for `rollback`
     #[arg(long, conflicts_with = "drafts")]
     history: bool,
 }
@@ -55,7 +55,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
     if rows.is_empty() && is_table {
         session.output.hint(match member {
             "documents" => {
-                "there are no rules beside ACL policies; a first one: `keyward authz policy write NAME FILE`"
+                "there are no rules other than ACL policies; add one: `keyward authz policy write NAME FILE`"
             }
             _ => "there are none",
         });
@@ -73,7 +73,7 @@ pub(super) fn list(session: &mut Session, arguments: &List) -> Result<(), CliErr
 pub(super) fn read(session: &mut Session, arguments: &Read) -> Result<(), CliError> {
     let name = &arguments.name;
     let absent = || {
-        let hint = "those there are: `keyward authz policy list`; ACL policies: `keyward policy list`";
+        let hint = "list them: `keyward authz policy list`; ACL policies: `keyward policy list`";
         CliError::Absent(format!("there is no document `{name}`"), Some(hint.into()))
     };
     let answer = match session.client()?.plain().get(&format!("policies/documents/{name}"), &[]) {

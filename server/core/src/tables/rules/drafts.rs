@@ -66,7 +66,10 @@ pub fn add(draft: &mut Draft<'_>, base_version: u64, by: &str, changes: Vec<Want
         match oldest.filter(|oldest| oldest.created.plus_seconds(WAITS_S) < draft.now()) {
             Some(oldest) => remove(draft, &oldest.id)?,
             None => {
-                return Err(Refusal::explained(Problem::INVALID_FIELD, "100 drafts are already pending: withdraw some"));
+                return Err(Refusal::explained(
+                    Problem::INVALID_FIELD,
+                    "100 drafts are already pending: withdraw some",
+                ));
             }
         }
     }
