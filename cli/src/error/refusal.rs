@@ -48,11 +48,11 @@ fn explain_status(refusal: &Refusal) -> (String, Vec<String>) {
             vec!["--cas 0 writes only if there is nothing yet".into()],
         ),
         400 if said.contains("root generation aborted") || said.contains("failed to read root key") => (
-            "the keys do not unseal this server; the shares given so far were discarded".into(),
+            "the key material does not open this server; the shares given so far were discarded".into(),
             vec!["give all of them again".into(), OTHER_SEAL.into()],
         ),
         400 if said.contains("failed to decrypt keys from storage") => (
-            "the keys do not unseal this server; the shares given so far were discarded".into(),
+            "the key material does not open this server; the shares given so far were discarded".into(),
             vec!["begin again with the first share: `keyward operator unseal`".into(), OTHER_SEAL.into()],
         ),
         400 if said.contains("already initialized") && !path.starts_with("sys/restore") => (

@@ -758,13 +758,11 @@ fn a_write_whose_outcome_is_not_known_is_sent_again_as_the_same() {
     server.run(&["read", "secret/data/app/db"], "").expect(0);
     assert_eq!(server.headers_of("GET /v1/secret/data/app/db", "idempotency-key"), [None]);
 
-    let refused =
-        kv().on(put, 503, json!({"errors": ["there is no leader at the moment: nothing was changed; try again"]}));
+    let refused = kv().on(put, 503, json!({"errors": ["there is no leader at the moment: nothing was changed; try again"]}));
     refused.run(&["kv", "put", "secret/app/db", "a=1"], "").expect(2);
     assert_eq!(refused.headers_of(put, "idempotency-key").len(), 1, "what was not done is the caller's to repeat");
 
-    let full =
-        json!({"errors": ["too many writes with an Idempotency-Key are remembered, for this token or in total"]});
+    let full = json!({"errors": ["too many writes with an Idempotency-Key are remembered, for this token or in total"]});
     let full = kv().on(put, 503, full);
     full.run(&["kv", "put", "secret/app/db", "a=1"], "").expect(2);
     let ids = full.headers_of(put, "idempotency-key");

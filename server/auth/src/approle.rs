@@ -154,3 +154,4 @@ const WRITES: Endpoint = Endpoint {
 fn role_in(path: &str) -> Option<&str> {
     path.strip_prefix("role/")?.split('/').next()
 }
+

@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use super::entries::{self, CONFIG, Entry};
 use super::text::check_name;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::import::At;
 use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Importer;
 use keyward_core::pipeline::import::Prepared;
 use keyward_core::pipeline::import::state_of;
 use keyward_core::pipeline::import::unknown_form;
+use keyward_core::error::Refusal;
 
 /// Importer for rows stored at their item's path. `below` is the folder with a trailing slash, or `config`.
 pub(super) const fn rows(

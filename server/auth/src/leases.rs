@@ -16,16 +16,16 @@ use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
 use crate::token::tidy;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token;
-use keyward_core::identity::token::Session;
-use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Told;
 use keyward_core::pipeline::listing;
 use keyward_core::tables::mounts::MountTable;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Session;
+use keyward_core::identity::token::Token;
 
 /// Number of tokens read before yielding to other requests, and the maximum that one command revokes.
 const PAGE_ROWS: usize = 128;

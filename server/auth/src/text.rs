@@ -3,8 +3,8 @@
 use keyward_model::Secret;
 use keyward_wire::fields::{Field, Params};
 
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::is_name;
+use keyward_core::error::Refusal;
 
 /// Maximum number of characters of a client's value to quote in an error.
 const QUOTED_CHARS_MAX: usize = 128;
@@ -24,9 +24,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     if is_name(name) && !name.contains(|c: char| c.is_ascii_uppercase()) {
         return Ok(());
     }
-    Err(Refusal::malformed(
-        "a name may contain only lower-case letters, digits and `_`, plus `-` and `.` except at either end",
-    ))
+    Err(Refusal::malformed("a name may contain only lower-case letters, digits and `_`, plus `-` and `.` except at either end"))
 }
 
 /// Replaces a setting if its parameter is given.

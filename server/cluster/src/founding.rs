@@ -59,8 +59,7 @@ pub async fn claim(app: &App) -> Result<(), Refusal> {
             Verdict::Contested if began.elapsed() < CLAIM_MAX => tokio::time::sleep(CLAIM_AGAIN_AFTER).await,
             Verdict::Contested => return Err(under_way()),
             Verdict::Unknown(why) | Verdict::Taken(why) => {
-                let text =
-                    format!("nothing was changed: every node of cluster.peers must report that it is empty\n{why}");
+                let text = format!("nothing was changed: every node of cluster.peers must report that it is empty\n{why}");
                 return Err(Refusal::Unavailable(text.into()));
             }
             Verdict::Member(_, why) => return Err(initialised(&why)),
@@ -245,9 +244,6 @@ mod tests {
     fn claimant_with_greater_address_yields() {
         assert_eq!(verdict("c:1", Stage::Claiming, true), Verdict::Contested);
         assert!(matches!(verdict("a:1", Stage::Claiming, true), Verdict::Taken(_)));
-        assert!(
-            Verdict::Contested < Verdict::Unknown(String::new()),
-            "it does not wait while a third peer is unreachable"
-        );
+        assert!(Verdict::Contested < Verdict::Unknown(String::new()), "it does not wait while a third peer is unreachable");
     }
 }

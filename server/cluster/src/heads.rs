@@ -122,9 +122,7 @@ pub fn check_own(journal: &Journal, reader: &Reader) -> Result<u64, String> {
         format!("ends at record {has}, and the cluster's stored head is record {seq}: its end was cut off")
     } else if differs && found < seq {
         // A node that receives its stored head late has appended records in the meantime.
-        format!(
-            "ended at record {found} at the start, and the cluster's stored head is record {seq}: its end was cut off"
-        )
+        format!("ended at record {found} at the start, and the cluster's stored head is record {seq}: its end was cut off")
     } else if differs {
         format!("has a record {seq} that differs from the cluster's stored head")
     } else if of_other_key && hash.is_none() {

@@ -76,9 +76,7 @@ pub fn draw(
 /// Too many tokens are pending.
 pub fn put(draft: &mut Draft<'_>, token: &JoinToken, row: &TokenRow) -> Result<(), Refusal> {
     if rows::draft_tokens(draft)? >= TOKENS_MAX {
-        return Err(Refusal::malformed(format!(
-            "{TOKENS_MAX} join tokens are already pending; they expire automatically"
-        )));
+        return Err(Refusal::malformed(format!("{TOKENS_MAX} join tokens are already pending; they expire automatically")));
     }
     Ok(rows::put_token(draft, token.id, row)?)
 }

@@ -6,7 +6,6 @@ use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
@@ -16,6 +15,7 @@ use keyward_core::runtime::keyring::OPERATIONS_MAX;
 use keyward_core::runtime::keyring::OPERATIONS_MIN;
 use keyward_core::runtime::keyring::Rotated;
 use keyward_core::runtime::keyring::Settings;
+use keyward_core::error::Refusal;
 
 /// Parameters of the rotation configuration.
 const SETTINGS: [Field; 3] = [Field::bool("enabled"), Field::duration("interval"), Field::int64("max_operations")];

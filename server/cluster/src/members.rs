@@ -368,7 +368,10 @@ async fn note(worker: &Worker, number: u64, step: &Step<'_>) -> Result<(), Refus
         })
         .await?;
     if matches!(step, Step::Forget(_)) {
-        tracing::warn!(node = format!("{number:016x}"), "an admitted node never came up and was removed");
+        tracing::warn!(
+            node = format!("{number:016x}"),
+            "an admitted node never came up and was removed"
+        );
     }
     Ok(())
 }
@@ -499,7 +502,11 @@ mod tests {
         );
         assert_eq!(next(1, &rows, &with_new, &settled, &|_| false), Some(Step::Replace(3, 4)));
         let done = [voter(1), voter(2), voter(4)];
-        assert_eq!(next(1, &rows, &done, &settled, &|_| false), Some(Step::Arrived(4)), "a new leader resumes here");
+        assert_eq!(
+            next(1, &rows, &done, &settled, &|_| false),
+            Some(Step::Arrived(4)),
+            "a new leader resumes here"
+        );
         let half = [voter(1), voter(2), member(4, "a", Role::Learner)];
         assert_eq!(next(1, &rows, &half, &none, &|_| false), None, "a replaced node is not added again");
         assert_eq!(next(1, &rows, &half, &settled, &|_| false), Some(Step::Promote(4)), "it lost its vote otherwise");

@@ -349,6 +349,7 @@ impl From<FieldError> for Refusal {
     }
 }
 
+
 impl From<KvError> for Refusal {
     fn from(error: KvError) -> Self {
         match error {

@@ -458,9 +458,7 @@ impl Cluster {
             }
         }
         match (self.peers.is_empty(), &self.secret_file) {
-            (false, None) => {
-                Err("cluster.peers needs cluster.secret_file, which the nodes use to authenticate each other".into())
-            }
+            (false, None) => Err("cluster.peers needs cluster.secret_file, which the nodes use to authenticate each other".into()),
             (true, Some(_)) => Err("cluster.secret_file needs cluster.peers, the list of all nodes".into()),
             _ => Ok(()),
         }

@@ -29,6 +29,7 @@ pub fn start_at(level: &str) {
     }
 }
 
+
 /// The crates that the server is made of, apart from `keyward_server` itself.
 const SERVER_PARTS: [&str; 8] = ["state", "node", "peers", "core", "secrets", "auth", "cluster", "backup"];
 
@@ -38,8 +39,7 @@ fn with_parts(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',').map(str::trim) {
         if let Some(rest) = directive.strip_prefix("keyward_server::") {
-            directives
-                .extend(SERVER_PARTS.iter().any(|part| rest.starts_with(part)).then(|| format!("keyward_{rest}")));
+            directives.extend(SERVER_PARTS.iter().any(|part| rest.starts_with(part)).then(|| format!("keyward_{rest}")));
         } else if let Some(rest) = directive.strip_prefix("keyward_server") {
             directives.extend(SERVER_PARTS.map(|part| format!("keyward_{part}{rest}")));
         } else if let Some(rest) = directive.strip_prefix("keyward_providers") {
@@ -76,6 +76,7 @@ mod tests {
             assert!(!tracing::enabled!(target: "keyward_raft::log", tracing::Level::INFO));
         });
     }
+
 
     #[test]
     fn orderly_shutdown_logs_no_error() {

@@ -20,8 +20,8 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::names;
-use crate::rows::AuthorityRow;
 use keyward_node::config::LEAF_S;
+use crate::rows::AuthorityRow;
 
 /// Validity of the authority's certificate.
 const AUTHORITY_S: i64 = 3650 * 86_400;

@@ -124,8 +124,8 @@ impl Held {
         ca: CertificateDer<'static>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, CertificateError> {
-        let facts = Facts::of(&leaf)
-            .ok_or_else(|| CertificateError::Content("the certificate is not a node certificate".into()))?;
+        let facts =
+            Facts::of(&leaf).ok_or_else(|| CertificateError::Content("the certificate is not a node certificate".into()))?;
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let certified = CertifiedKey::from_der(vec![leaf, ca.clone()], key, &provider).map_err(content)?;
         Ok(Self { certified: Arc::new(certified), facts, issuer: ca })
@@ -249,9 +249,9 @@ const CA: &str = "ca.pem";
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyward_node::config::LEAF_S;
     use crate::authority::Authority;
     use crate::authority::Subject;
-    use keyward_node::config::LEAF_S;
 
     const NOW: i64 = 1_800_000_000;
     const SUBJECT: Subject = Subject { cluster: Id([1; 16]), node: Id([2; 16]), number: 7, incarnation: 1 };

@@ -16,6 +16,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{authority, tls, waiting};
+use keyward_node::build;
+use keyward_node::config::Config;
+use keyward_node::config::Tls;
+use keyward_node::files;
+use keyward_node::files::write_private;
+use keyward_node::identity;
+use keyward_node::identity::Drafted;
+use keyward_node::identity::IdentityError;
 use crate::certificate;
 use crate::certificate::CertificateError;
 use crate::dialer::DIAL_TIMEOUT;
@@ -34,14 +42,6 @@ use crate::wire::Place;
 use crate::wire::Request;
 use crate::wire::Welcome;
 use crate::wire::Why;
-use keyward_node::build;
-use keyward_node::config::Config;
-use keyward_node::config::Tls;
-use keyward_node::files;
-use keyward_node::files::write_private;
-use keyward_node::identity;
-use keyward_node::identity::Drafted;
-use keyward_node::identity::IdentityError;
 
 /// Timeout for one node's response. It writes to the log before responding.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -187,10 +187,8 @@ fn keep(
 ) -> Result<(), JoinError> {
     let Pending { identity, applicant, seal_key, .. } = pending;
     let (leaf, trusted) = certificates(token, welcome)?;
-    let ca = trusted
-        .first()
-        .cloned()
-        .ok_or_else(|| CertificateError::Content("the response contains no authority".into()))?;
+    let ca =
+        trusted.first().cloned().ok_or_else(|| CertificateError::Content("the response contains no authority".into()))?;
     let file = applicant.file(&leaf);
     let held = applicant.receive(leaf, ca)?;
     if held.facts.cluster != token.cluster || held.facts.number != identity.number() {
@@ -341,9 +339,7 @@ fn certificates(
 ) -> Result<(CertificateDer<'static>, Vec<CertificateDer<'static>>), JoinError> {
     let der = |text: &str| {
         let bytes = STANDARD.decode(text);
-        bytes
-            .map(CertificateDer::from)
-            .map_err(|_| CertificateError::Content("the response contains no certificate".into()))
+        bytes.map(CertificateDer::from).map_err(|_| CertificateError::Content("the response contains no certificate".into()))
     };
     let (leaf, ca) = (der(&welcome.certificate)?, der(&welcome.authority)?);
     if authority::fingerprint(&ca) != token.authority {

@@ -363,8 +363,7 @@ async fn lead_in(
     }
     let trust = cluster.trust().ok_or_else(|| io::Error::other("this node is not a cluster member"))?;
     let wanted = handshake.client_hello().alpn().and_then(|mut names| names.find_map(Lane::of));
-    let lane =
-        wanted.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no known ALPN protocol was offered"))?;
+    let lane = wanted.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no known ALPN protocol was offered"))?;
     if lane == Lane::Raft {
         let (mut stream, peer) = shake(handshake, &trust, lane).await?;
         let peer = peer.ok_or_else(stranger)?;

@@ -502,8 +502,7 @@ impl Cluster {
         let mut newest = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         let before = newest.get(&number).copied();
         if before.is_some_and(|before| incarnation < before) {
-            let text =
-                format!("node {number:016x} presented the certificate of an earlier start: a copy of it is running");
+            let text = format!("node {number:016x} presented the certificate of an earlier start: a copy of it is running");
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
         if before.is_some() || newest.len() < SHOWN_MAX {

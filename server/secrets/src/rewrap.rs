@@ -102,3 +102,4 @@ async fn reseal(worker: &Worker, table: Table, rows: &[Vec<u8>]) -> Result<Optio
         .await?;
     Ok(last)
 }
+

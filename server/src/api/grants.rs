@@ -155,9 +155,7 @@ fn list(context: &Context<'_>) -> Result<Answer, Refusal> {
     };
     let after = match query.get("after") {
         None => None,
-        Some(id) => {
-            Some(output::cursor(id).ok_or_else(|| invalid("`after` must be the `next` value of the previous page"))?)
-        }
+        Some(id) => Some(output::cursor(id).ok_or_else(|| invalid("`after` must be the `next` value of the previous page"))?),
     };
     let all = match query.get("all") {
         None | Some("false") => false,

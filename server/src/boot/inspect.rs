@@ -73,7 +73,10 @@ fn unless_barred(found: Result<Vec<String>, BootError>) -> Result<Vec<String>, B
         Err(BootError::Tls(TlsError::File { path, source }) | BootError::File { path, source })
             if source.kind() == io::ErrorKind::PermissionDenied =>
         {
-            Ok(vec![format!("{}: permission denied: run this as the server's user to check it", path.display())])
+            Ok(vec![format!(
+                "{}: permission denied: run this as the server's user to check it",
+                path.display()
+            )])
         }
         found => found,
     }
@@ -85,10 +88,8 @@ mod tests {
 
     #[test]
     fn warns_about_missing_audit_stream_directory() {
-        let mut config = Config {
-            seal: keyward_node::config::Seal { kind: SealKind::Shamir, ..Default::default() },
-            ..Config::default()
-        };
+        let mut config =
+            Config { seal: keyward_node::config::Seal { kind: SealKind::Shamir, ..Default::default() }, ..Config::default() };
         for (stream, lines) in [("stdout", 0), ("/nowhere/audit.jsonl", 1), ("/tmp/audit.jsonl", 0)] {
             config.audit.stream = Some(stream.into());
             assert_eq!(inspect(&config, 0).unwrap().len(), lines, "{stream}");

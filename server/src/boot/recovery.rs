@@ -15,13 +15,13 @@ use keyward_state::seal;
 use keyward_storage::Store;
 
 use super::BootError;
-use keyward_model::SystemClock;
 use keyward_node::config::Config;
 use keyward_node::identity::Identity;
 use keyward_peers::node::ClusterError;
 use keyward_peers::recovery::Recovery;
 use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
+use keyward_model::SystemClock;
 
 /// A stopped node, locked so that it cannot be started during recovery.
 pub struct Stopped {

@@ -80,9 +80,7 @@ async fn resolve(context: &Context<'_>) -> Result<Answer, Refusal> {
     refs.extend(reference.map(|reference| reference.into_owned()));
     let tokens: BTreeSet<String> = context.params.strings("tokens")?.unwrap_or_default().into_iter().collect();
     if refs.len() + tokens.len() > NAMES_MAX {
-        return Err(Refusal::malformed(format!(
-            "at most {NAMES_MAX} references and tokens can be resolved per request"
-        )));
+        return Err(Refusal::malformed(format!("at most {NAMES_MAX} references and tokens can be resolved per request")));
     }
     if uri.is_none() && accessor.is_none() && refs.is_empty() && tokens.is_empty() {
         return Err(Refusal::malformed("nothing to resolve: specify `uri`, `accessor`, `ref`, `refs` or `tokens`"));
@@ -208,7 +206,10 @@ async fn uris(context: &Context<'_>, refs: BTreeSet<String>) -> Result<BTreeMap<
 }
 
 async fn look_through(context: &Context<'_>, mount: &Mount, sought: &mut Sought) -> Result<(), Refusal> {
-    #[expect(clippy::disallowed_methods, reason = "access to `audit/resolve` allows resolving any reference")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "access to `audit/resolve` allows resolving any reference"
+    )]
     let operator = OperatorAuthorization::assume(mount.id);
     let mut walk =
         if mount.kind == KV2 { SecretStore::walk_records(operator) } else { SecretStore::walk_entries(operator) };

@@ -9,14 +9,14 @@ use keyward_wire::fields::{Field, Input};
 use keyward_wire::json::Kind;
 use serde_json::{Map, Value, json};
 
+use keyward_core::pipeline::endpoint::SYS_QUERY;
+use keyward_core::pipeline::endpoint::SYS_READ;
 use keyward_auth::token;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token::Session;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::SYS_QUERY;
-use keyward_core::pipeline::endpoint::SYS_READ;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token::Session;
 
 const PATH: Field = Field::texts("path");
 const PATHS: Field = Field::texts("paths");

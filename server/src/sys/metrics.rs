@@ -143,11 +143,7 @@ impl Page {
         self.level("voters", "Number of voters", status.voters.len());
         self.level("incarnation", "Number of times the Raft log was opened", status.incarnation);
         self.count("integrity_errors", "Integrity check failures of data on disk", app.damage.get());
-        self.level(
-            "audit_late",
-            "Whether audit records of writes are waiting to be written",
-            u64::from(app.audit_is_late()),
-        );
+        self.level("audit_late", "Whether audit records of writes are waiting to be written", u64::from(app.audit_is_late()));
         let behind = app.audit_stream.as_ref().map_or(0, AuditStream::behind);
         self.level("audit_stream_lag_records", "Audit records not yet copied to the audit stream", behind);
     }
@@ -200,11 +196,7 @@ impl Page {
         self.count("requests_taken", "Requests forwarded to this node by other nodes", traffic.taken.get());
         self.count("link_failures", "Requests that could not reach the leader", traffic.link_failures.get());
         self.count("read_points", "Requests that waited for the latest state", traffic.read_points.get());
-        self.count(
-            "read_points_missed",
-            "Requests that failed to get the latest state",
-            traffic.read_points_missed.get(),
-        );
+        self.count("read_points_missed", "Requests that failed to get the latest state", traffic.read_points_missed.get());
         self.count("node_connections_refused", "Connections rejected at the cluster port", app.cluster.closed());
     }
 
@@ -230,7 +222,11 @@ impl Page {
             failures.get_or_create(&vec![("step", step.to_owned())]).inc_by(count);
         }
         replays.get_or_create(&vec![("kind", "dpop".to_owned())]).inc_by(app.state::<Proofs>().replayed.get());
-        self.0.register("dpop_failures", "Rejected DPoP proofs, by failed check", failures);
+        self.0.register(
+            "dpop_failures",
+            "Rejected DPoP proofs, by failed check",
+            failures,
+        );
         self.0.register("replay_detected", "Replays of single-use values", replays);
         self.level("replay_store_entries", "DPoP proofs in the replay cache", app.state::<Proofs>().remembered());
     }

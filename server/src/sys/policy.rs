@@ -14,13 +14,13 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
 
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Told;
 use keyward_core::tables::policies;
 use keyward_core::tables::policies::Stored;
+use keyward_core::error::Refusal;
 
 /// Parameters of `sys/policy`. `sys/policies/acl` takes all but the last.
 const FIELDS: [Field; 9] = [

@@ -4,7 +4,6 @@ use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
@@ -12,6 +11,7 @@ use keyward_core::pipeline::endpoint::Told;
 use keyward_core::pipeline::listing;
 use keyward_core::tables::quotas::Quota;
 use keyward_core::tables::quotas::Settings;
+use keyward_core::error::Refusal;
 
 /// Maximum number of quotas, and of exempt paths.
 const QUOTAS_MAX: usize = 256;

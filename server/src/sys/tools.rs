@@ -8,11 +8,11 @@ use keyward_wire::gotext;
 use serde_json::json;
 use sha2::Digest as _;
 
-use keyward_core::error::Refusal;
+use keyward_core::pipeline::endpoint::SYS_QUERY;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::SYS_QUERY;
+use keyward_core::error::Refusal;
 
 /// Accepted entropy sources. All of them use the operating system's generator.
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];

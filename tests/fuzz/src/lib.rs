@@ -14,19 +14,19 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
-use keyward_auth::jose::Jwt;
-use keyward_auth::jose::KeySet;
-use keyward_auth::jose::Leeway;
-use keyward_backup::destination::Name;
 use keyward_cedar as cedar;
-use keyward_core::request::Head;
 use keyward_crypto::{Keyring, RootKey};
 use keyward_dpop::{Expected, Key, Url};
 use keyward_model::secret_uri::{Form, SecretUri, URI_BYTES_MAX, escape, unescape};
 use keyward_model::{Id, Row, SeededEntropy, Table, Timestamp, command};
-use keyward_node::config::Location;
 use keyward_policy::{Acl, Ask, Operation, Subject};
 use keyward_providers::yaml::Tree;
+use keyward_auth::jose::Jwt;
+use keyward_auth::jose::KeySet;
+use keyward_auth::jose::Leeway;
+use keyward_core::request::Head;
+use keyward_node::config::Location;
+use keyward_backup::destination::Name;
 use keyward_wire::fields::{Check, Params};
 use keyward_wire::json::{Limits, Object};
 

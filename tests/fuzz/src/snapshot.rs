@@ -5,8 +5,8 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keyward_core::identity::token::imported::Long;
 use keyward_model::Secret;
+use keyward_core::identity::token::imported::Long;
 use keyward_snapshot::{Sealed, Snapshot};
 use keyward_tests::hashicorp::forged::{Forged, field, file_of};
 use serde_json::json;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use keyward_backup::destination::Name;
 use keyward_model::{Id, Timestamp};
+use keyward_backup::destination::Name;
 use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use keyward_tests::disk::Disk;

@@ -10,10 +10,10 @@ use keyward_model::Clock as _;
 use keyward_model::SystemClock;
 use keyward_node::config::Config;
 use keyward_node::config::SealKind;
-use keyward_node::files;
 use keyward_node::key_file;
 use keyward_node::key_file::KeyFileError;
 use keyward_server::boot;
+use keyward_node::files;
 
 use super::report::{Check, Report, Status, split};
 use super::survey::Survey;

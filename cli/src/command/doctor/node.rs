@@ -1,8 +1,8 @@
 //! Checks of one node: connection, seal, clock, disk, data, certificates.
 
-use keyward_node::files::Space;
 use keyward_sdk::Fault;
 use keyward_server::boot::RESERVE_BYTES;
+use keyward_node::files::Space;
 
 use super::report::{Check, Finding, Report, Status, size, span, split};
 use super::survey::Node;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use clap::Args;
 use keyward_api::status::SealStatus;
+use keyward_model::SystemClock;
+use keyward_model::{Id, Timestamp};
 use keyward_backup::destination::Destination;
 use keyward_backup::destination::EXTENSION;
 use keyward_backup::destination::Name;
 use keyward_backup::format::Summary;
-use keyward_model::SystemClock;
-use keyward_model::{Id, Timestamp};
 use keyward_node::config::Config;
 use keyward_node::config::Location;
 use keyward_sdk::Client;

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use keyward_model::Id;
 use keyward_backup::destination::Name;
 use keyward_backup::endpoints::status::TEXT_CHARS_MAX;
-use keyward_backup::format;
+use keyward_backup::format as format;
 use keyward_backup::format::BackupError;
 use keyward_backup::format::Manifest;
 use keyward_backup::format::Summary;
-use keyward_model::Id;
 use keyward_model::text::printable;
 use keyward_node::config::Config;
 use keyward_node::config::SealKind;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use keyward_backup::format::Summary;
 use keyward_model::SecretBytes;
+use keyward_backup::format::Summary;
 use keyward_sdk::Error;
 use serde_json::{Value, json};
 

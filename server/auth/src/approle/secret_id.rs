@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::role::{Role, check_networks};
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::settings;
+use keyward_core::error::Refusal;
 
 /// Parameters of a request to create a secret ID.
 pub(super) const FIELDS: [Field; 6] = [

@@ -10,11 +10,11 @@ use super::role::Role;
 use super::roles::find;
 use super::rows::{self, Key, Rows as _, Seen};
 use super::secret_id::{FIELDS, SecretId};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::one_name;
 use keyward_core::error::Refusal;
 use keyward_core::identity::credentials;
-use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
-use keyward_core::pipeline::login::one_name;
 
 const NAME: Field = Field::captured("role_name");
 const SECRET_ID: Field = Field::text("secret_id");

@@ -7,10 +7,10 @@ use serde_json::{Map, Value, json};
 use super::role;
 use super::roles::{change, find, only, parameters};
 use super::{READS, WRITES};
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
 
 /// Defines a read, a write and a reset endpoint for each setting.
 macro_rules! endpoints {

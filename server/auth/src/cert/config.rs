@@ -9,11 +9,11 @@ use serde_json::json;
 use crate::entries;
 use crate::import::prepared;
 use crate::text::set;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::At;
 use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Prepared;
+use keyward_core::error::Refusal;
 
 /// The mount's settings. Fields are named after the API parameters.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

@@ -12,16 +12,16 @@ use super::role::Role;
 use crate::entries;
 use crate::text::given;
 use crate::text::quoted;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::asserted::Asserted;
-use keyward_core::identity::token::Token;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::pipeline::login::Claim;
 use keyward_core::pipeline::login::Settings;
 use keyward_core::pipeline::login::Who;
 use keyward_core::pipeline::login::causes;
-use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
+use keyward_core::identity::token::Token;
 
 /// The error for every invalid certificate or role.
 const WRONG: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");

@@ -17,9 +17,9 @@ use crate::text::pem;
 use crate::text::quoted;
 use crate::text::set;
 use crate::text::unsupported;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::Settings;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
 
 const FIELDS: [Field; 13] = [
     Field::texts("allowed_common_names"),

@@ -7,16 +7,16 @@ use keyward_wire::fields::Field;
 use serde_json::json;
 
 use super::{DELETE, LIST, changes, list, place, reads, shown, text};
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::admit::free_name;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::records::Alias;
-use keyward_core::identity::subjects::records::Entity;
-use keyward_core::identity::subjects::records::Place;
-use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::admit::free_name;
+use keyward_core::identity::subjects::records::Alias;
+use keyward_core::identity::subjects::records::Entity;
+use keyward_core::identity::subjects::records::Place;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
 
 const FIELDS: [Field; 5] = [
     Field::text("id"),

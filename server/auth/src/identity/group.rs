@@ -7,15 +7,15 @@ use keyward_wire::fields::Field;
 use serde_json::json;
 
 use super::{DELETE, LIST, changes, ids, list, reads, shown, text};
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::records::Group;
-use keyward_core::identity::subjects::records::GroupKind;
-use keyward_core::identity::subjects::rows;
-use keyward_core::identity::subjects::rules;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::Group;
+use keyward_core::identity::subjects::records::GroupKind;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::subjects::rules;
 
 const FIELDS: [Field; 7] = [
     Field::text("id"),

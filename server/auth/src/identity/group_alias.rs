@@ -8,16 +8,16 @@ use serde_json::json;
 
 use super::group::free_name;
 use super::{DELETE, LIST, changes, list, place, reads, shown, text};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::Act;
+use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::change;
 use keyward_core::identity::subjects::records::Group;
 use keyward_core::identity::subjects::records::GroupAlias;
 use keyward_core::identity::subjects::records::GroupKind;
 use keyward_core::identity::subjects::records::Place;
+use keyward_core::identity::subjects::change;
 use keyward_core::identity::subjects::rows;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
 
 const FIELDS: [Field; 4] =
     [Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];

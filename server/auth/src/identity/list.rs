@@ -7,14 +7,14 @@ use keyward_state::keys::Keys;
 use keyward_wire::answer::Answer;
 use serde_json::{Map, Value, json};
 
-use keyward_core::authorization::rights::Rights;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::rows::Seen;
-use keyward_core::identity::subjects::rows::key;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
 use keyward_core::pipeline::listing::FIELDS;
 use keyward_core::tables::mounts::MountTable;
+use keyward_core::error::Refusal;
+use keyward_core::authorization::rights::Rights;
+use keyward_core::identity::subjects::rows::Seen;
+use keyward_core::identity::subjects::rows::key;
 
 /// Number of rows read per batch.
 const ROWS_PER_LOOK: usize = 256;

@@ -6,12 +6,12 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 
 use super::{reads, shown, text};
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::rows;
-use keyward_core::identity::subjects::rows::Rows;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::rows;
+use keyward_core::identity::subjects::rows::Rows;
 
 const FIELDS: [Field; 5] = [
     Field::text("name"),

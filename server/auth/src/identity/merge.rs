@@ -4,12 +4,12 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 
 use super::{changes, ids, text};
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::change;
+use keyward_core::identity::subjects::rows;
 
 const FIELDS: [Field; 4] = [
     Field::texts("from_entity_ids"),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use keyward_model::{Id, Timestamp};
 use serde_json::{Value, json};
 
+use keyward_core::tables::mounts::MountTable;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::above;
 use keyward_core::identity::subjects::records::Alias;
@@ -15,7 +16,6 @@ use keyward_core::identity::subjects::records::Place;
 use keyward_core::identity::subjects::rows;
 use keyward_core::identity::subjects::rows::Rows;
 use keyward_core::identity::subjects::rows::Seen;
-use keyward_core::tables::mounts::MountTable;
 
 /// Vault's name for the root namespace, the only one in Keyward.
 const NAMESPACE: &str = "root";

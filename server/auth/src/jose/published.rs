@@ -21,15 +21,15 @@ const PAUSE_S: i64 = 5;
 const STALE_WAIT: Duration = Duration::from_secs(1);
 
 /// The result of a fetch: the keys, and any issuer metadata that the auth method needs.
-pub(crate) struct Document<T> {
-    pub(crate) keys: KeySet,
-    pub(crate) issuer: T,
+pub(in crate) struct Document<T> {
+    pub(in crate) keys: KeySet,
+    pub(in crate) issuer: T,
 }
 
 type Fetching<T> = Pin<Box<dyn Future<Output = Result<Document<T>, String>>>>;
 
 /// The cached keys of one issuer, shared by all threads.
-pub(crate) struct Published<T> {
+pub(in crate) struct Published<T> {
     trust: Arc<Trust>,
     fetch: Box<dyn Fn(Arc<Trust>) -> Fetching<T> + Send + Sync>,
     state: watch::Sender<State<T>>,
@@ -47,7 +47,7 @@ struct State<T> {
 
 impl<T: 'static> Published<T> {
     /// Creates an empty cache. Keys are fetched on first use.
-    pub(crate) fn new<F>(trust: Trust, fetch: impl Fn(Arc<Trust>) -> F + Send + Sync + 'static) -> Self
+    pub(in crate) fn new<F>(trust: Trust, fetch: impl Fn(Arc<Trust>) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Document<T>, String>> + 'static,
     {
@@ -56,7 +56,7 @@ impl<T: 'static> Published<T> {
     }
 
     /// Returns the issuer's document, fetching it if the cached one is stale.
-    pub(crate) async fn current(&self) -> Result<Arc<Document<T>>, String> {
+    pub(in crate) async fn current(&self) -> Result<Arc<Document<T>>, String> {
         if let Some(fresh) = self.younger_than(FRESH_S) {
             return Ok(fresh);
         }
@@ -73,7 +73,7 @@ impl<T: 'static> Published<T> {
     }
 
     /// Verifies a signature. If the cached keys reject it, fetches them again, since the issuer may have rotated them.
-    pub(crate) async fn verify(&self, token: &Jwt<'_>) -> Result<(Claims, Arc<Document<T>>), String> {
+    pub(in crate) async fn verify(&self, token: &Jwt<'_>) -> Result<(Claims, Arc<Document<T>>), String> {
         let known = self.current().await?;
         let cause = match known.keys.verify(token) {
             Ok(claims) => return Ok((claims, known)),

@@ -23,10 +23,10 @@ use crate::remote::bearer;
 use crate::text::credential;
 use crate::text::given;
 use crate::text::quoted;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::Claim;
 use keyward_core::pipeline::login::causes;
+use keyward_core::error::Refusal;
 
 const NO_CLIENT: &str = "OIDC login is not configured for this mount";
 /// Allowed skew of the provider's clock for `auth_time`, in seconds.

@@ -18,11 +18,11 @@ use crate::jose::is_algorithm;
 use crate::text::credential;
 use crate::text::given;
 use crate::text::unsupported;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::At;
 use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Prepared;
+use keyward_core::error::Refusal;
 use keyward_peers::secret_text;
 
 const FIELDS: [Field; 16] = [

@@ -6,16 +6,16 @@ use serde_json::Value;
 use url::Url;
 
 use super::config::{Config, Public};
+use crate::jose::published::Document;
+use crate::jose::published::Published;
 use crate::jose::Claims;
 use crate::jose::Jwt;
 use crate::jose::KeySet;
-use crate::jose::published::Document;
-use crate::jose::published::Published;
 use crate::remote::Remote;
 use crate::remote::Trust;
 use crate::text::quoted;
-use keyward_core::pipeline::context::Context;
 use keyward_core::runtime::app::App;
+use keyward_core::pipeline::context::Context;
 
 /// Path of an issuer's discovery document.
 pub(super) const WELL_KNOWN: &str = "/.well-known/openid-configuration";

@@ -16,13 +16,13 @@ use crate::text::credential;
 use crate::text::given;
 use crate::text::glob;
 use crate::text::quoted;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::asserted::Asserted;
 use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::parsed::Parsed;
 use keyward_core::pipeline::login::Claim;
 use keyward_core::pipeline::login::Who;
 use keyward_core::pipeline::login::causes;
-use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
 
 /// The error for every invalid token or role.
 const WRONG: Refusal = Refusal::LoginFailed(

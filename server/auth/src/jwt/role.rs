@@ -13,9 +13,9 @@ use crate::entries::TokenRole;
 use crate::text::given;
 use crate::text::set;
 use crate::text::unsupported;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::Settings;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
 
 const FIELDS: [Field; 21] = [
     Field::texts("allowed_redirect_uris"),

@@ -13,9 +13,9 @@ use subtle::ConstantTimeEq as _;
 
 use super::config::Public;
 use crate::text::given;
+use keyward_core::pipeline::context::Context;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
-use keyward_core::pipeline::context::Context;
 
 /// Seconds that a user has to log in at the provider.
 const LIFE_S: i64 = 600;

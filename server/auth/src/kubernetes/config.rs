@@ -18,11 +18,11 @@ use crate::remote::Trust;
 use crate::text::credential;
 use crate::text::given;
 use crate::text::unsupported;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::import::At;
 use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Prepared;
+use keyward_core::error::Refusal;
 use keyward_peers::secret_text;
 
 const FIELDS: [Field; 9] = [
@@ -145,7 +145,6 @@ pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
 pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&FIELDS)?;
     let config = Config::given(&params)?;
-    let lacking =
-        config.public.authority().err().map(|why| format!("logins fail until the configuration is rewritten: {why}"));
+    let lacking = config.public.authority().err().map(|why| format!("logins fail until the configuration is rewritten: {why}"));
     prepared(at, config, lacking.or(note))
 }

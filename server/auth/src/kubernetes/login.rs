@@ -16,12 +16,12 @@ use crate::text::credential;
 use crate::text::given;
 use crate::text::glob;
 use crate::text::quoted;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::asserted::Asserted;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::login::Claim;
 use keyward_core::pipeline::login::Who;
 use keyward_core::pipeline::login::causes;
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
 
 /// Maximum number of audiences in a TokenReview.
 const AUDIENCES_MAX: usize = 32;
@@ -108,10 +108,7 @@ async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str)
         drop(claims);
         let user = cluster.review(token, &audiences).await?;
         if user["username"] != format!("system:serviceaccount:{namespace}:{name}") || user["uid"] != *uid {
-            return Err(format!(
-                "the API server reports a different user for the token: {}",
-                quoted(&user["username"])
-            ));
+            return Err(format!("the API server reports a different user for the token: {}", quoted(&user["username"])));
         }
     }
     if let Some(wanted) = wanted_labels {

@@ -9,9 +9,9 @@ use crate::entries;
 use crate::entries::Entry;
 use crate::entries::TokenRole;
 use crate::text::set;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::login::Settings;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
 
 const NAMES: &str = "bound_service_account_names";
 const NAMESPACES: &str = "bound_service_account_namespaces";

@@ -12,18 +12,18 @@ use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::{Kind, Raw};
 
 use super::roles::{self, Role, lesser};
+use keyward_core::pipeline::context::Context;
 use keyward_core::error::Refusal;
 use keyward_core::identity::subjects::admit::admit;
-use keyward_core::identity::token;
-use keyward_core::identity::token::Token;
-use keyward_core::identity::token::TokenKind;
-use keyward_core::identity::token::batch;
 use keyward_core::identity::token::issue;
 use keyward_core::identity::token::issue::Wish;
 use keyward_core::identity::token::ttl;
 use keyward_core::identity::token::ttl::Bounds;
 use keyward_core::identity::token::ttl::SECOND;
-use keyward_core::pipeline::context::Context;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Token;
+use keyward_core::identity::token::TokenKind;
+use keyward_core::identity::token::batch;
 use keyward_wire::{duration, gotext};
 
 const FIELDS: [Field; 14] = [

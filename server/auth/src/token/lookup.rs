@@ -11,10 +11,10 @@ use keyward_wire::fields::Field;
 use serde_json::{Map, Value, json};
 
 use super::{ACCESSOR, TOKEN, by_accessor, token_parameter};
+use keyward_core::pipeline::context::Context;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::Token;
-use keyward_core::pipeline::context::Context;
 
 /// Number of rows read per page when listing accessors.
 const PAGE_ROWS: usize = 1024;

@@ -8,14 +8,14 @@ use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 
 use super::{ACCESSOR, TOKEN, by_accessor, refuse_batch, roles, token_parameter};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login;
 use keyward_core::error::Refusal;
-use keyward_core::identity::token;
-use keyward_core::identity::token::Token;
 use keyward_core::identity::token::ttl;
 use keyward_core::identity::token::ttl::Bounds;
 use keyward_core::identity::token::ttl::SECOND;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Token;
 
 const BATCH: &str = "batch tokens cannot be renewed";
 const INCREMENT: Field = Field::duration("increment");

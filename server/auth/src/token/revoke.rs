@@ -5,10 +5,10 @@ use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 
 use super::{ACCESSOR, by_accessor, last_root, refuse_batch, token_parameter};
+use keyward_core::pipeline::context::Context;
 use keyward_core::error::Refusal;
 use keyward_core::identity::token;
 use keyward_core::identity::token::reaper;
-use keyward_core::pipeline::context::Context;
 
 const BATCH: &str = "batch tokens cannot be revoked";
 

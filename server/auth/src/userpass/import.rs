@@ -6,12 +6,12 @@ use keyward_model::Table;
 use super::user::{self, User};
 use super::users;
 use crate::text::check_name;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::import::At;
 use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Importer;
 use keyward_core::pipeline::import::Prepared;
 use keyward_core::pipeline::import::state_of;
+use keyward_core::error::Refusal;
 
 /// Imports a user by name. The rehash at the first login does not count as a local change.
 pub(super) const USER: Importer = Importer {

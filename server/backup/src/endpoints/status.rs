@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use crate::status::BackupStatus;
 use crate::status::Rehearsal;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Runs;
 use keyward_core::pipeline::endpoint::Told;
+use keyward_core::error::Refusal;
 
 /// Maximum length of a rehearsal's location or error, in characters.
 pub const TEXT_CHARS_MAX: usize = 1024;

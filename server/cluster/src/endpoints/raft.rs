@@ -6,16 +6,16 @@ use keyward_wire::duration;
 use serde_json::{Map, Value, json};
 
 use super::{MEMBER, can_be_lost, hex_number, number, remove};
-use crate::members::LAG_MAX;
-use crate::members::SILENT_MS;
-use crate::members::keeps_up;
-use keyward_core::error::Refusal;
+use keyward_node::build;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Runs;
 use keyward_core::pipeline::endpoint::Told;
-use keyward_node::build;
+use keyward_core::error::Refusal;
+use crate::members::LAG_MAX;
+use crate::members::SILENT_MS;
+use crate::members::keeps_up;
 use keyward_peers::rows;
 
 /// The `sys/storage/raft` endpoints.

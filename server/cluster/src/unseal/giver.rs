@@ -140,7 +140,8 @@ async fn give(worker: &Worker, asker: &Asker, question: &Question, facts: &mut F
         generation,
         session: asker.session,
     };
-    let envelope = envelope::seal(&keys.root, &key, &bond).map_err(|_| No::Denied("the request is not well formed"))?;
+    let envelope =
+        envelope::seal(&keys.root, &key, &bond).map_err(|_| No::Denied("the request is not well formed"))?;
     let recorded = worker.record(facts, EventOutcome::Success, None).await;
     recorded.map_err(|_| No::Later("this node cannot write the audit record"))?;
     Ok(envelope)

@@ -20,8 +20,8 @@ use crate::audit::record::Facts;
 use crate::authorization::secret::OperatorAuthorization;
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
-use crate::tables::mounts;
 use crate::tables::mounts::Mount;
+use crate::tables::mounts;
 
 /// The first data format in which tokens, roles and users are marked as imported.
 pub const FORMAT: u32 = 5;

@@ -5,8 +5,8 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::{Field, FieldError};
 use serde_json::json;
 
-use crate::error::Refusal;
 use crate::pipeline::context::Context;
+use crate::error::Refusal;
 
 /// The pagination parameters.
 pub const FIELDS: [Field; 2] = [Field::text("after"), Field::limit("limit")];

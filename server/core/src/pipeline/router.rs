@@ -144,11 +144,7 @@ impl<S: Sync> FromRequestParts<S> for Door {
     type Rejection = Stop;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Stop> {
-        parts
-            .extensions
-            .get()
-            .cloned()
-            .ok_or_else(|| Refusal::internal("a router was called without a dispatcher").into())
+        parts.extensions.get().cloned().ok_or_else(|| Refusal::internal("a router was called without a dispatcher").into())
     }
 }
 

@@ -7,12 +7,12 @@ use keyward_wire::answer::{Answer, Envelope, Form};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use crate::pipeline::context::Context;
+use crate::pipeline::endpoint::Guard;
 use crate::error::Refusal;
 use crate::identity::token;
 use crate::identity::token::Token;
 use crate::identity::token::TokenKind;
-use crate::pipeline::context::Context;
-use crate::pipeline::endpoint::Guard;
 
 /// A wrapped response, stored under the key of its wrapping token.
 #[derive(Serialize, Deserialize)]

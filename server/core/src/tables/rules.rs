@@ -28,3 +28,4 @@ pub const CHANGES_MAX: usize = 1000;
 pub const CHANGE_RULES_MAX: usize = 5000;
 /// Most bytes that the documents of one change expand to. Not enforced on stored documents.
 pub const CHANGE_BYTES_MAX: usize = 4 << 20;
+

@@ -4,12 +4,12 @@ use rustls_pki_types::PrivateKeyDer;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
+use keyward_node::config::LEAF_S;
 use crate::authority::Authority;
 use crate::authority::Subject;
 use crate::certificate::Applicant;
 use keyward_model::Clock as _;
 use keyward_model::SystemClock;
-use keyward_node::config::LEAF_S;
 
 const CLUSTER: Id = Id([1; 16]);
 

@@ -211,10 +211,7 @@ fn path(kind: Kind, folder: &Path, store: &str) -> Result<String, Refusal> {
     let plain = below.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
     let below = below.to_str().filter(|_| plain).map(str::to_owned);
     below.ok_or_else(|| {
-        Refusal::malformed(format!(
-            "`store.path` must lie below {}: give it relative to that directory",
-            folder.display()
-        ))
+        Refusal::malformed(format!("`store.path` must lie below {}: give it relative to that directory", folder.display()))
     })
 }
 

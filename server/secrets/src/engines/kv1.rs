@@ -10,19 +10,19 @@ use keyward_wire::json::{Kind, Raw};
 use serde_json::json;
 
 use super::kv2::apply;
-use crate::store::SecretStore;
-use crate::store::canonical;
-use crate::store::lookup;
 use keyward_core::authorization::secret::Change;
 use keyward_core::authorization::secret::List;
 use keyward_core::authorization::secret::Read;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::endpoint::Exists;
 use keyward_core::pipeline::endpoint::Told;
+use keyward_core::error::Refusal;
+use crate::store::SecretStore;
+use crate::store::canonical;
+use crate::store::lookup;
 
 /// The existence check of all engines whose secrets this server stores.
 #[expect(clippy::disallowed_methods, reason = "it decides between `create` and `update`")]

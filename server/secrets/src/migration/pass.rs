@@ -12,10 +12,10 @@ use super::row::{Migration, Seen, still};
 use super::secret::{Came, Size, compare, fetch};
 use super::source::Source;
 use super::walk::Walk;
-use crate::store::SecretStore;
 use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
 use keyward_core::runtime::workflow::Left;
+use crate::store::SecretStore;
 
 /// Number of secrets per step.
 const SECRETS_PER_STEP: usize = 256;

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::source::Source;
 use super::walk::Walk;
-use crate::store::canonical;
 use keyward_core::error::Refusal;
+use crate::store::canonical;
 
 /// Time limit for counting names. If it is exceeded, the count is reported as incomplete.
 const COUNTED_FOR: Duration = Duration::from_secs(20);

@@ -9,11 +9,11 @@ use keyward_state::Draft;
 use keyward_wire::json::Raw;
 
 use super::source::Source;
+use keyward_core::error::Refusal;
 use crate::store::ImportedRecord;
 use crate::store::Origin;
 use crate::store::SecretStore;
 use crate::store::canonical;
-use keyward_core::error::Refusal;
 
 /// Bytes of values fetched per secret at a time. A larger secret is copied in chunks.
 const BYTES_AT_ONCE: usize = 4 << 20;

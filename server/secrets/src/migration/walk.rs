@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use futures_util::future::try_join_all;
 
 use super::source::Source;
-use crate::store::SecretStore;
 use keyward_core::error::Refusal;
+use crate::store::SecretStore;
 
 /// Number of folders listed concurrently.
 const FOLDERS_AT_ONCE: usize = 16;

@@ -80,7 +80,10 @@ impl SecretStore {
                     (None, Origin::ExternalStore) => {}
                     (None, Origin::Snapshot { partial: true, .. }) => continue,
                     (None, Origin::Snapshot { .. }) => {
-                        return Err(Refusal::malformed(format!("the value of version {} is missing", version.number)));
+                        return Err(Refusal::malformed(format!(
+                            "the value of version {} is missing",
+                            version.number
+                        )));
                     }
                 }
             }

@@ -20,7 +20,6 @@ use super::attribution::Caller;
 use super::path::join;
 use super::write::{Writer, check_mount};
 use super::{SecretStore, rows};
-use keyward_core::audit::record::Facts;
 use keyward_core::authorization::secret::Authorization;
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::authorization::secret::Change;
@@ -30,8 +29,9 @@ use keyward_core::authorization::secret::ReadMetadata;
 use keyward_core::authorization::secret::Reason;
 use keyward_core::authorization::secret::VersionSelector;
 use keyward_core::authorization::secret::Versions;
-use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
 
 /// Secrets that are read from the backup at once.
 const PAGE: usize = 16;

@@ -14,8 +14,8 @@ use keyward_core::authorization::secret::Authorization;
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::authorization::secret::List;
 use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::error::Refusal;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
 
 /// Secrets and folders of one mount that one request examines.
 const EXAMINED_MAX: usize = 20_000;

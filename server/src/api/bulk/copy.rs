@@ -12,14 +12,14 @@ use serde_json::json;
 
 use super::decide::AuthorizedCopy;
 use super::run::{self, Done, Failed, written};
-use crate::api::input::signed;
-use keyward_core::audit::record::Facts;
 use keyward_core::authorization::secret::Authorization;
 use keyward_core::authorization::secret::Change;
 use keyward_core::authorization::secret::Read;
 use keyward_core::authorization::secret::VersionSelector;
 use keyward_core::authorization::secret::Versions;
+use keyward_core::audit::record::Facts;
 use keyward_core::error::Refusal;
+use crate::api::input::signed;
 use keyward_secrets::store::History;
 use keyward_secrets::store::SecretStore;
 

@@ -6,14 +6,14 @@ use keyward_model::secret_uri::{Form, Selector, unescape};
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
 
-use crate::api::input::Members;
-use crate::api::input::invalid;
-use crate::api::input::purpose;
 use keyward_core::authorization::secret::ReadMetadata;
 use keyward_core::authorization::secret::SecretOperation;
 use keyward_core::authorization::secret::VersionSelector;
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
+use crate::api::input::Members;
+use crate::api::input::invalid;
+use crate::api::input::purpose;
 
 /// Maximum operations per request.
 const OPERATIONS_MAX: usize = 200;

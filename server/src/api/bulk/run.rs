@@ -103,10 +103,9 @@ pub(super) fn within(draft: &mut Draft<'_>, authorized: &Authorized<'_>) -> Resu
     match authorized {
         Authorized::Copy(copy) => copy.within(draft),
         Authorized::Change(authorization) => apply(draft, authorization),
-        Authorized::Metadata(_) => Err(Refusal::explained(
-            Problem::INVALID_FIELD,
-            "`atomic` is for changes only: read the metadata in a separate request",
-        )),
+        Authorized::Metadata(_) => {
+            Err(Refusal::explained(Problem::INVALID_FIELD, "`atomic` is for changes only: read the metadata in a separate request"))
+        }
     }
 }
 

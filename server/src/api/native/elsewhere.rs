@@ -8,8 +8,8 @@ use super::call::Understood;
 use super::read;
 use super::reading::Reading;
 use keyward_core::authorization::secret::Read;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
 use keyward_secrets::store::SecretStore;
 
 /// Handles an authorized read.

@@ -12,16 +12,16 @@ use keyward_wire::json::Kind as Json;
 
 use super::folder;
 use super::reading::Reading;
-use crate::api::input;
-use crate::api::input::Members;
-use crate::api::input::Query;
-use crate::api::input::invalid;
 use keyward_core::authorization::secret::Lifecycle;
 use keyward_core::authorization::secret::VersionSelector;
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
 use keyward_core::request::Request;
 use keyward_core::request::YIELDED;
+use crate::api::input;
+use crate::api::input::Members;
+use crate::api::input::Query;
+use crate::api::input::invalid;
 
 /// The mount used when a request names none.
 const MOUNT_DEFAULT: &str = "secret";
@@ -217,8 +217,7 @@ fn by_id(request: &Request, params: &Params<'_>, rest: &[&str]) -> Result<Action
             let name = input::alias(name)?;
             let query = Query::read(query, &["expectedVersion"])?;
             let version = query.get("expectedVersion");
-            let version = version
-                .ok_or_else(|| invalid("`expectedVersion` must be the version that the alias currently points to"))?;
+            let version = version.ok_or_else(|| invalid("`expectedVersion` must be the version that the alias currently points to"))?;
             let expected = Expected { version: Some(input::version(version)?), revision: revision(request)? };
             Lifecycle::RemoveAlias { name, expected }
         }

@@ -159,7 +159,10 @@ impl Checked {
             Ok((text, rules)) => {
                 self.warnings.extend(rules.warnings().iter().map(|warning| placed(&name, warning)));
                 for reading in rules.readings().iter().filter(|reading| is_path_of_vault(&reading.read_as)) {
-                    let text = format!("`{}` is an API path: omit `data`, as in secret/prod/*", reading.given);
+                    let text = format!(
+                        "`{}` is an API path: omit `data`, as in secret/prod/*",
+                        reading.given
+                    );
                     self.warnings.push(json!({ "name": name, "text": text }));
                 }
                 self.readings.extend(rules.readings().iter().map(|reading| json!(reading)));

@@ -6,10 +6,9 @@ use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
 use super::{may_look, number, pv};
-use crate::api::input::Query;
+use keyward_core::pipeline::context::Context;
 use keyward_core::error::Problem;
 use keyward_core::error::Refusal;
-use keyward_core::pipeline::context::Context;
 use keyward_core::tables::rules::drafts;
 use keyward_core::tables::rules::drafts::Proposal;
 use keyward_core::tables::rules::drafts::Wanted;
@@ -20,6 +19,7 @@ use keyward_core::tables::rules::rows::Origin;
 use keyward_core::tables::rules::rows::Place;
 use keyward_core::tables::rules::rows::Seen;
 use keyward_core::tables::rules::rows::Version;
+use crate::api::input::Query;
 
 /// Versions per page.
 const PAGE: u64 = 100;

@@ -90,11 +90,7 @@ fn rule_is_validated_drafted_activated_and_rolled_back() {
         let kept = root(worker, 200, "GET", &path, Value::Null).await;
         assert_eq!(kept["changes"][0]["language"], "json");
         let again = json!({ "changes": kept["changes"] });
-        assert_eq!(
-            root(worker, 200, "POST", "policies/validate", again).await["valid"],
-            true,
-            "a draft's changes are in the request format"
-        );
+        assert_eq!(root(worker, 200, "POST", "policies/validate", again).await["valid"], true, "a draft's changes are in the request format");
         assert_eq!(
             call(worker, "app", "GET", "secret/data/prod/db", Value::Null).await.0,
             200,

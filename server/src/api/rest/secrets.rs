@@ -170,11 +170,9 @@ struct Written {
 async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Written>, Stop> {
     let uri = SecretUri::parse(&write.uri, Form::Secret)?;
     if uri.selector().is_some() {
-        return Err(Refusal::explained(
-            Problem::INVALID_FIELD,
-            "a write creates a new version: the URI must not name one",
-        )
-        .into());
+        return Err(
+            Refusal::explained(Problem::INVALID_FIELD, "a write creates a new version: the URI must not name one").into()
+        );
     }
     let (method, data) = match uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned())) {
         Some(key) => (Method::PATCH, json!({ key: write.value })),

@@ -11,10 +11,10 @@ use keyward_model::{Id, SecretUri as Uri};
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
 
+use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
 use crate::api::input::Members;
 use crate::api::input::invalid;
-use keyward_core::error::Refusal;
-use keyward_core::tables::mounts::Mount;
 use keyward_secrets::store::SearchPosition;
 use keyward_secrets::store::SearchQuery;
 

@@ -3,8 +3,8 @@
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
 
 const CONFIGURED: &str =
     "audit device via API; the audit is always on, and `[audit]` in the configuration file sets it up";

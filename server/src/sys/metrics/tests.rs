@@ -4,8 +4,8 @@ use std::rc::Rc;
 use serde_json::json;
 
 use super::*;
-use crate::testing::{ask, on_a_node, request};
 use keyward_core::pipeline::pep;
+use crate::testing::{ask, on_a_node, request};
 
 /// Scrapes with `token` and returns the status and body.
 async fn scrape(worker: &Rc<Worker>, token: &str) -> (u16, String) {

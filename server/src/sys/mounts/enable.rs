@@ -44,7 +44,10 @@ pub(super) async fn enable(context: &Context<'_>, auth: bool, place: &str) -> Re
             Some((elsewhere.settle)(context, None, &store).await?)
         }
         None if context.params.get("store").is_some() => {
-            return Err(Refusal::malformed(format!("mount type \"{}\" has no external store", mount.type_name())));
+            return Err(Refusal::malformed(format!(
+                "mount type \"{}\" has no external store",
+                mount.type_name()
+            )));
         }
         None => None,
     };

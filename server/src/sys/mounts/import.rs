@@ -1,12 +1,12 @@
 //! Imports mounts and token store TTLs from Vault.
 
-use keyward_api::import::content;
 use keyward_api::import::content::Lifetimes;
+use keyward_api::import::content;
 use keyward_core::authorization::secret::OperatorAuthorization;
 use keyward_core::error::Refusal;
 use keyward_core::identity::credentials;
-use keyward_core::identity::subjects::rows;
 use keyward_core::identity::subjects::rows::Named;
+use keyward_core::identity::subjects::rows;
 use keyward_core::pipeline::import::At;
 use keyward_core::pipeline::import::Given;
 use keyward_core::pipeline::import::Importer;
@@ -19,23 +19,23 @@ use keyward_core::pipeline::import::waits;
 use keyward_core::pipeline::registry::Registry;
 use keyward_core::runtime::worker::Worker;
 use keyward_core::tables::engine::Stands;
-use keyward_core::tables::ledger;
 use keyward_core::tables::ledger::Fact;
+use keyward_core::tables::ledger;
 use keyward_core::tables::lock_rules::LockRules;
-use keyward_core::tables::mounts;
 use keyward_core::tables::mounts::Mount;
 use keyward_core::tables::mounts::current;
 use keyward_core::tables::mounts::current_at;
 use keyward_core::tables::mounts::key_of;
+use keyward_core::tables::mounts;
 use keyward_model::{Id, SecretBytes, Table};
 use keyward_secrets::engines::{kv1, kv2};
 use keyward_secrets::store::SecretStore;
 use keyward_state::Draft;
 
+use super::enable::{self, TOKEN_TYPES};
 use super::LISTS;
 use super::check_place;
 use super::check_reachable;
-use super::enable::{self, TOKEN_TYPES};
 use super::shown;
 
 /// Importer for mounts, keyed by their UUID at the source.

@@ -2,8 +2,8 @@
 
 use keyward_wire::gotext::quote;
 
-use keyward_core::error::Refusal;
 use keyward_node::build::PLUGIN_VERSION;
+use keyward_core::error::Refusal;
 
 /// Auth methods that are built into Vault or OpenBao but not into Keyward.
 const METHODS: [&str; 11] =

@@ -5,9 +5,9 @@ use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::{Map, Value, json};
 
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::error::Refusal;
 
 const PATH: Field = Field::captured("path");
 

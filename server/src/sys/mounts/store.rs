@@ -18,9 +18,9 @@ fn mount(context: &Context<'_>, path: &str) -> Result<Option<(Arc<Mount>, &'stat
     let place = place(false, path);
     let tables = context.worker.tables()?;
     let Some(mount) = tables.mounts.get(&place) else { return Ok(None) };
-    let elsewhere = Engine::of(mount)
-        .and_then(|engine| engine.elsewhere)
-        .ok_or_else(|| Refusal::malformed(format!("mount {} has no external store", quote(&place))))?;
+    let elsewhere = Engine::of(mount).and_then(|engine| engine.elsewhere).ok_or_else(|| {
+        Refusal::malformed(format!("mount {} has no external store", quote(&place)))
+    })?;
     mount.serving()?;
     Ok(Some((Arc::clone(mount), elsewhere)))
 }

@@ -6,8 +6,8 @@ use keyward_core::runtime::worker::Worker;
 use serde_json::json;
 
 use super::*;
-use crate::testing::{ask, on_a_node, records};
 use keyward_core::jobs::policies::remove_ended;
+use crate::testing::{ask, on_a_node, records};
 
 const TEXT: &str = "path \"secret/data/a\" { capabilities = [\"read\"] }";
 

@@ -6,10 +6,10 @@ use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 
 use super::{Face, stored, text};
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::tables::policies;
 use keyward_core::tables::policies::Stored;
+use keyward_core::error::Refusal;
 
 /// Maximum length of a policy name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 512;

@@ -1,8 +1,8 @@
 use http::HeaderValue;
 use std::rc::Rc;
 
-use crate::testing::{ask, on_a_node, request};
 use keyward_core::pipeline::pep;
+use crate::testing::{ask, on_a_node, request};
 
 #[test]
 fn the_last_root_token_is_spared_for_whoever_asks_for_that() {
@@ -31,3 +31,4 @@ fn the_last_root_token_is_spared_for_whoever_asks_for_that() {
         assert_eq!(ask(worker, "other", "PUT", "auth/token/revoke-self", "{}").await.0, 204, "nobody asked");
     });
 }
+

@@ -8,18 +8,17 @@ use keyward_model::{Clock as _, Id, ManualClock, SeededEntropy, Table};
 use keyward_state::Columns;
 use serde_json::{Value, json};
 
+use keyward_cluster::renewal;
 use crate::boot::recovery::Stopped;
 use crate::boot::tests::ask;
 use crate::boot::{self, Running};
-use crate::tests::secrets::rewrap;
-use keyward_cluster::renewal;
-use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
-use keyward_core::pipeline::pep::life::UNSETTLED_MIN;
-use keyward_model::{OsEntropy, SystemClock};
 use keyward_node::config::Config;
 use keyward_node::config::Listen;
 use keyward_node::config::Tls;
+use keyward_core::pipeline::pep::life::UNSETTLED_MIN;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use crate::tests::secrets::rewrap;
 use keyward_peers::certificate::Held;
 use keyward_peers::dialer::dial;
 use keyward_peers::join_client;
@@ -29,6 +28,7 @@ use keyward_peers::tls::Trust;
 use keyward_peers::token::JoinToken;
 use keyward_peers::wire::Renew;
 use keyward_peers::wire::Why;
+use keyward_model::{OsEntropy, SystemClock};
 
 /// Turns of 50 ms that something may take.
 const TURNS_MAX: usize = 1200;

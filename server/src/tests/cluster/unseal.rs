@@ -7,6 +7,7 @@ use keyward_state::seal::{self, Generation};
 use rustls_pki_types::CertificateDer;
 use serde_json::json;
 
+use keyward_cluster::unseal::asker;
 use crate::boot::tests::ask;
 use crate::boot::{self, Running};
 use crate::tests::cluster::members::config;
@@ -14,13 +15,12 @@ use crate::tests::cluster::members::join;
 use crate::tests::cluster::members::token_of;
 use crate::tests::cluster::members::until;
 use crate::tests::cluster::members::until_voters;
-use keyward_cluster::unseal::asker;
 use keyward_node::config::Config;
 use keyward_node::config::SealKind;
 use keyward_peers::certificate::Held;
-use keyward_peers::dialer;
 use keyward_peers::tls::Lane;
 use keyward_peers::tls::Trust;
+use keyward_peers::dialer;
 use keyward_peers::wire;
 
 fn helpful(config: Config) -> Config {

@@ -113,8 +113,11 @@ fn nobody_is_named_before_every_node_can_read_it() {
         worker.write(&facts, older).await.unwrap();
         assert_eq!(ask(worker, "root", "POST", "secret/data/b", write).await.0, 200);
         let key = |path| {
-            Tree { mount: worker.tables().unwrap().mounts.get("secret/").unwrap().id, leaves: Table::Secrets }
-                .key(&worker.app.barrier.keyring().unwrap(), path)
+            Tree {
+                mount: worker.tables().unwrap().mounts.get("secret/").unwrap().id,
+                leaves: Table::Secrets,
+            }
+            .key(&worker.app.barrier.keyring().unwrap(), path)
         };
         let layout = |path| {
             let row = worker.reader().row(Table::Secrets, &key(path)).unwrap().unwrap();

@@ -130,3 +130,5 @@ fn records_stay_in_order_after_a_crash_at_any_line() {
         assert!(records.iter().zip(1_u64..).all(|(record, seq)| record["seq"] == seq));
     }
 }
+
+

@@ -8,8 +8,8 @@ use keyward_state::Draft;
 use super::identity::Identity;
 use super::records::{Alias, Entity, Place};
 use super::{change, rows};
-use crate::error::Refusal;
 use crate::tables::mounts::Mount;
+use crate::error::Refusal;
 
 /// Returns the entity of the alias `name` at the auth method `mount`. The first login creates the entity and the alias.
 ///

@@ -10,8 +10,8 @@ use super::admit::set_alias_metadata;
 use super::identity::Identity;
 use super::records::Alias;
 use super::{change, rows, rules};
-use crate::error::Refusal;
 use crate::tables::mounts::Mount;
+use crate::error::Refusal;
 
 /// The issuer's claims about a caller. Each login replaces those of the previous one.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize)]

@@ -10,11 +10,11 @@ use keyward_wire::gotext;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::tables::mounts::Mount;
 use crate::error::Refusal;
 use crate::identity::token::Token;
 use crate::identity::token::ttl::Bounds;
 use crate::identity::token::ttl::SECOND;
-use crate::tables::mounts::Mount;
 
 /// The parameters that every method declares for its users or roles.
 pub const FIELDS: [Field; 10] = [

@@ -93,9 +93,10 @@ pub async fn enforce(worker: &Rc<Worker>, request: &Rc<Request>) -> Result<Answe
         Ending::Answered(answer) => Ok(sender::with_nonce(request, answer)),
         Ending::Elsewhere(elsewhere) => Err(elsewhere),
         Ending::Closed(refused) => Ok(Box::pin(end(worker, request, refused.0, &refused.1)).await),
-        Ending::NeedsTask => {
-            Ok(error_response::render(request, &Refusal::internal("a request in its own task asked for another task")))
-        }
+        Ending::NeedsTask => Ok(error_response::render(
+            request,
+            &Refusal::internal("a request in its own task asked for another task"),
+        )),
     }
 }
 

@@ -78,9 +78,7 @@ impl Settled {
 pub fn settings(worker: &Worker, mount: &Mount) -> Result<SecretBytes, Refusal> {
     let barrier = &worker.app.barrier;
     let found = barrier.read(worker.reader(), Table::Entries, &key(&*barrier.keyring()?, mount.id))?;
-    found
-        .map(|opened| opened.body)
-        .ok_or_else(|| Refusal::internal("the external store settings of a mount are missing"))
+    found.map(|opened| opened.body).ok_or_else(|| Refusal::internal("the external store settings of a mount are missing"))
 }
 
 /// Removes the store settings of a mount whose secrets are now stored locally.

@@ -65,12 +65,7 @@ pub fn add(draft: &mut Draft<'_>, base_version: u64, by: &str, changes: Vec<Want
         let oldest = keys.first().map(|key| rows::get::<Proposal>(draft, key)).transpose()?.flatten();
         match oldest.filter(|oldest| oldest.created.plus_seconds(WAITS_S) < draft.now()) {
             Some(oldest) => remove(draft, &oldest.id)?,
-            None => {
-                return Err(Refusal::explained(
-                    Problem::INVALID_FIELD,
-                    "100 drafts are already pending: withdraw some",
-                ));
-            }
+            None => return Err(Refusal::explained(Problem::INVALID_FIELD, "100 drafts are already pending: withdraw some")),
         }
     }
     let id = Ulid::new(draft.now(), draft.entropy()).text();

@@ -5,16 +5,16 @@ use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 
 use super::told;
-use crate::engines::kv1::{list, with_lease};
-use crate::store::SecretStore;
-use crate::store::canonical;
 use keyward_core::authorization::secret::Change;
 use keyward_core::authorization::secret::Read;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Told;
+use keyward_core::error::Refusal;
+use crate::engines::kv1::{list, with_lease};
+use crate::store::SecretStore;
+use crate::store::canonical;
 
 /// The KV version 1 endpoints of an external mount.
 pub const ENDPOINTS: &[Endpoint] = &[

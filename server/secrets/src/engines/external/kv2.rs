@@ -11,19 +11,19 @@ use keyward_wire::json::Raw;
 use serde_json::json;
 
 use super::{gone, told};
-use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, authorized_change, key_path};
-use crate::store::SecretStore;
 use keyward_core::authorization::secret::Authorization;
 use keyward_core::authorization::secret::List;
 use keyward_core::authorization::secret::Read;
 use keyward_core::authorization::secret::ReadMetadata;
 use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Told;
 use keyward_core::pipeline::listing;
+use keyward_core::error::Refusal;
+use crate::engines::kv2::{self, CONFIG, DATA, DATA_READ, METADATA, SUBKEYS, VERSIONS, authorized_change, key_path};
+use crate::store::SecretStore;
 
 /// The fallback for all other paths.
 pub const OTHER: Endpoint = Endpoint { name: "store.kv2.other", ..kv2::OTHER };
@@ -198,8 +198,8 @@ async fn read_subkeys(context: &Context<'_>, path: &str) -> Result<Answer, Refus
     }
     let answer = match fetch(context, &authorization).await? {
         Ok(Value { data, metadata, .. }) => {
-            let tree = subkeys::of(data.expose(), depth)
-                .map_err(|_| Fault::Protocol("its value is not a JSON object".into()))?;
+            let tree =
+                subkeys::of(data.expose(), depth).map_err(|_| Fault::Protocol("its value is not a JSON object".into()))?;
             let metadata = metadata.as_deref().unwrap_or("null").as_bytes();
             Answer::json(object(&[("metadata", metadata), ("subkeys", &tree)]))
         }

@@ -69,9 +69,7 @@ impl Settings {
     /// A member is missing, unknown or conflicts with another.
     pub(super) fn read(store: &str, before: Option<Self>) -> Result<Self, Refusal> {
         let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
-        let given = Given(
-            given.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?,
-        );
+        let given = Given(given.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?);
         if let Some((name, _)) = given.0.members().find(|(name, _)| !KNOWN.contains(&&**name)) {
             let known = KNOWN.join("`, `");
             return Err(Refusal::malformed(format!("`store` has no member `{name}`; it has `{known}`")));

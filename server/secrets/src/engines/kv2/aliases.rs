@@ -3,13 +3,13 @@
 use keyward_wire::answer::Answer;
 use serde_json::{Map, Value, json};
 
-use crate::store::ChangeError;
-use crate::store::SecretStore;
 use keyward_core::authorization::secret::Change;
 use keyward_core::authorization::secret::Lifecycle;
 use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
+use keyward_core::error::Refusal;
+use crate::store::ChangeError;
+use crate::store::SecretStore;
 
 /// Shows the version that each alias points to.
 pub(super) fn show(context: &Context<'_>, _: &str) -> Result<Answer, Refusal> {

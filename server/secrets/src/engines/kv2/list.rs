@@ -5,11 +5,11 @@ use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 
 use super::{DETAILED_METADATA, METADATA};
-use crate::store::SecretStore;
 use keyward_core::authorization::secret::List;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::listing;
+use keyward_core::error::Refusal;
+use crate::store::SecretStore;
 
 /// `LIST metadata/<folder>`, `SCAN metadata/<folder>`.
 ///

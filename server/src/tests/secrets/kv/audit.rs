@@ -1,6 +1,6 @@
 use super::*;
-use crate::testing::{answer, on_a_node, records, request_with};
 use keyward_core::audit::references;
+use crate::testing::{answer, on_a_node, records, request_with};
 
 fn reference(worker: &Worker, path: &str) -> String {
     references::of_uri(&worker.app.barrier.keyring().unwrap(), &uri(path)).resource

@@ -3,11 +3,11 @@ use std::cell::RefCell;
 use keyward_cedar::Sender;
 
 use super::*;
-use crate::testing::{on_a_node, request};
-use keyward_core::audit::record::Facts;
 use keyward_core::authorization::secret::Authorizer;
 use keyward_core::authorization::secret::List;
+use keyward_core::audit::record::Facts;
 use keyward_secrets::store::SecretStore;
+use crate::testing::{on_a_node, request};
 
 #[test]
 fn an_atomic_batch_stops_at_the_operation_that_passes_the_size_limit() {

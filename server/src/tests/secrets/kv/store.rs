@@ -7,9 +7,6 @@ use keyward_policy::Operation;
 use keyward_providers::Fault;
 
 use super::*;
-use crate::plugins::REGISTRY;
-use crate::testing::{on_a_node, on_a_node_of, request};
-use keyward_core::audit::record::Facts;
 use keyward_core::authorization::secret::Authorization;
 use keyward_core::authorization::secret::Change;
 use keyward_core::authorization::secret::Lifecycle;
@@ -19,18 +16,21 @@ use keyward_core::authorization::secret::Read;
 use keyward_core::authorization::secret::ReadMetadata;
 use keyward_core::authorization::secret::Reason;
 use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
 use keyward_core::pipeline::context::Context;
 use keyward_core::pipeline::endpoint::Act;
 use keyward_core::pipeline::endpoint::Endpoint;
 use keyward_core::pipeline::endpoint::Engine;
 use keyward_core::pipeline::endpoint::Guard;
 use keyward_core::pipeline::endpoint::Told;
-use keyward_core::pipeline::pep;
-use keyward_core::pipeline::registry::Registry;
 use keyward_core::tables::mounts::Mount;
+use keyward_core::pipeline::pep;
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Problem;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::registry::Registry;
+use crate::plugins::REGISTRY;
 use keyward_secrets::store::SecretStore;
+use crate::testing::{on_a_node, on_a_node_of, request};
 
 /// Calls the store directly, on the mount `secret/` as it was when this was made.
 struct Direct<'a> {
