@@ -4,7 +4,7 @@ use clap::Args;
 use keyward_api::kv::SecretVersion;
 use keyward_sdk::kv::Engine;
 use keyward_sdk::{Client, Method};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Name;
 use super::value::written;
