@@ -55,6 +55,8 @@ use tokio::sync::watch;
 
 pub use crate::boot::inspect::inspect;
 use crate::http::serve::{self, Serving};
+pub use crate::sys::initialise::Dev;
+use crate::sys::initialise::{Initialised, initialise};
 use crate::{plugins, sys};
 
 /// Free space below which writes are rejected. It is reserved for the state database, its write-ahead log and a
@@ -146,13 +148,6 @@ impl From<StateError> for BootError {
     }
 }
 
-/// Options for a development server, which starts initialised and unsealed, with a KV v2 mount at `secret/`.
-#[derive(Debug, Clone, Default)]
-pub struct Dev {
-    /// The root token; random if `None`.
-    pub root_token: Option<String>,
-}
-
 /// Handle to a running node.
 #[derive(Debug)]
 pub struct Running {
@@ -167,17 +162,6 @@ pub struct Running {
     stop: watch::Sender<bool>,
     failure: Arc<Failure>,
     workers: Vec<JoinHandle<()>>,
-}
-
-/// Secrets produced by initialisation. They are returned only once.
-#[derive(Debug)]
-pub struct Initialised {
-    /// Unseal key shares.
-    pub keys: Vec<SecretBytes>,
-    /// Recovery key shares.
-    pub recovery_keys: Vec<SecretBytes>,
-    /// The root token.
-    pub root_token: Secret<String>,
 }
 
 /// Starts a node and begins serving requests.
@@ -376,101 +360,6 @@ impl Running {
         }
         well && !self.failure.happened()
     }
-}
-
-/// Writes the rows of a new installation: seals, keyring, mounts, policies and the root token. Leaves the barrier
-/// unsealed.
-///
-/// # Errors
-/// Fails if the node is already initialised or the write fails.
-pub async fn initialise(
-    worker: &Worker,
-    request: Id,
-    new_seal: NewSeal,
-    recovery: Option<(u8, u8)>,
-    dev: Option<&Dev>,
-) -> Result<Initialised, Refusal> {
-    let app = &worker.app;
-    let barrier = &app.barrier;
-    let entropy = barrier.entropy();
-    // Concurrent initialisations would encrypt rows with one set of keys and store the other.
-    let _turn = app.rotating.lock().await;
-    if seal::installation(worker.reader())?.is_some() {
-        return Err(Refusal::malformed("Vault is already initialized"));
-    }
-    let prepared = seal::prepare(new_seal, recovery, barrier.now(), entropy)?;
-    let root_token = match dev.and_then(|dev| dev.root_token.clone()) {
-        Some(chosen) => Secret::new(chosen),
-        None => token::fresh(entropy),
-    };
-    let seal::Initialised { keys, recovery_keys, opened, records } = prepared;
-    let installation = records.installation();
-    let authority = Authority::generate(installation.cluster, barrier.now().seconds())
-        .map_err(|error| Refusal::internal(error.to_string()))?
-        .to_row(installation.domain, &opened.root, entropy);
-    barrier.unseal(opened, &app.store)?;
-    let mut facts = Facts::new(request, barrier.now(), None, "system");
-    facts.set(EventKind::SysConfig, "administer", "system");
-    facts.object = Some("installation");
-    let written = worker
-        .write(&RefCell::new(facts), |draft| {
-            records.write(draft)?;
-            formats::demand(draft, build::FORMAT)?;
-            rows::put_authority(draft, &authority)?;
-            for mount in first_mounts(draft.entropy(), dev.is_some()) {
-                mounts::put(draft, &mount)?;
-            }
-            let text = keyward_policy::DEFAULT_POLICY.to_owned();
-            policies::put(draft, &policies::Stored::new("default", text, draft.now()))?;
-            token::put_root_token(draft, &root_token, dev.is_some())
-        })
-        .await;
-    if let Err(refusal) = written {
-        app.seal();
-        return Err(refusal);
-    }
-    Ok(Initialised { keys, recovery_keys, root_token })
-}
-
-fn first_mounts(entropy: &dyn Entropy, dev: bool) -> Vec<Mount> {
-    let mount = |path: &str,
-                 kind: &'static str,
-                 description: &str,
-                 accessor: &str,
-                 options: Option<BTreeMap<String, String>>| Mount {
-        id: Id::random(entropy),
-        path: path.into(),
-        kind: kind.into(),
-        engine: None,
-        description: description.into(),
-        accessor: accessor_of(accessor, entropy),
-        options,
-        default_lease_s: 0,
-        max_lease_s: 0,
-        force_no_cache: false,
-        listing_visibility: String::new(),
-        local: kind == "cubbyhole",
-        seal_wrap: kind == "system",
-        external_entropy_access: false,
-        lists: BTreeMap::new(),
-        token_type: (kind == "token").then(|| "default-service".into()),
-        lockout: None,
-        kv: None,
-        closed: None,
-        moves: Vec::new(),
-        scheme: None,
-        told: 0,
-    };
-    let mut out = vec![
-        mount("sys/", sys::ENGINE.kind, "system endpoints used for control, policy and debugging", "system", None),
-        mount("cubbyhole/", cubbyhole::ENGINE.kind, "per-token private secret storage", "cubbyhole", None),
-        mount("auth/token/", keyward_auth::token::ENGINE.kind, "token based credentials", "auth_token", None),
-    ];
-    if dev {
-        let options = BTreeMap::from([("version".to_owned(), "2".to_owned())]);
-        out.push(mount("secret/", kv2::KIND, "key/value secret storage", "kv", Some(options)));
-    }
-    out
 }
 
 /// Returns the size settings of the Raft log.

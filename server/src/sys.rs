@@ -10,6 +10,8 @@ pub mod import;
 
 pub mod init;
 
+pub mod initialise;
+
 pub mod metrics;
 
 pub mod mounts;

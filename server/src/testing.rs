@@ -26,6 +26,7 @@ use serde_json::Value;
 use tokio::runtime::{Builder, LocalOptions};
 
 use crate::boot::{self, Dev};
+use crate::sys::initialise::initialise;
 
 /// Runs `test` on a worker of a test node, with the root token `root` and a manual clock.
 pub(crate) fn on_a_node(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
@@ -80,7 +81,7 @@ pub(crate) fn on_a_node_of(
     runtime.block_on(async {
         let dev = Dev { root_token: Some("root".into()) };
         let seal = NewSeal::KeyFile(Secret::new([7; 32]));
-        boot::initialise(&worker, Id::ZERO, seal, None, Some(&dev)).await.unwrap();
+        initialise(&worker, Id::ZERO, seal, None, Some(&dev)).await.unwrap();
         test(&worker, &clock).await;
         app.barrier.node().shutdown().await.unwrap();
     });

@@ -18,8 +18,8 @@ use keyward_state::seal::{self, NewSeal, OpenError, OpenedKeys, SealName, Seals}
 use keyward_wire::answer::Answer;
 use serde_json::json;
 
+use super::initialise::initialise;
 use super::status;
-use crate::boot;
 
 /// Error for an attempt to unseal with shares on a server that has none. The server does not read the key file on
 /// request, because anyone could then undo an operator's seal.
@@ -83,7 +83,7 @@ async fn init(context: &Context<'_>) -> Result<Answer, Refusal> {
     };
     let recovery = recovery()?;
     founding::claim(&context.worker.app).await?;
-    let done = boot::initialise(context.worker, context.request.id, new_seal, recovery, None).await?;
+    let done = initialise(context.worker, context.request.id, new_seal, recovery, None).await?;
     let mut body = json!({});
     seal_keys::disclose(&mut body, "keys", &done.keys);
     body["root_token"] = done.root_token.expose().as_str().into();

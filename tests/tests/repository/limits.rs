@@ -3,8 +3,6 @@
 //! A row is `| limit | value | beyond it | `CONSTANT` |`. The value is a whole number with an optional unit of size or
 //! time. If several constants have the name, one of them must match.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;

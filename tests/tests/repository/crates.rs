@@ -1,0 +1,98 @@
+//! The crates of the workspace: their dependencies, docs, lints and file sizes.
+
+use std::collections::BTreeSet;
+
+use keyward_tests::suite;
+
+use crate::sources::rust_files;
+
+/// The crates that each crate may use, together with all that those may use. A change needs an ADR.
+const MAY_USE: &[(&str, &[&str])] = &[
+    ("model", &[]),
+    ("crypto", &["model"]),
+    ("crypto/dpop", &["model"]),
+    ("storage", &["model"]),
+    ("raft", &["storage"]),
+    ("policy", &["model"]),
+    ("policy/cedar", &["model"]),
+    ("audit", &["crypto"]),
+    ("outbound", &["model"]),
+    ("api", &["model"]),
+    ("providers", &["api", "outbound"]),
+    ("providers/snapshot", &["crypto"]),
+    ("server/wire", &["policy"]),
+    ("server/kv", &["api", "server/wire"]),
+    ("server/state", &["crypto", "raft"]),
+    ("server/node", &["audit", "outbound"]),
+    ("server/peers", &["server/node", "server/state", "server/wire"]),
+    ("server/core", &["crypto/dpop", "policy/cedar", "providers", "server/kv", "server/peers"]),
+    ("server/secrets", &["server/core"]),
+    ("server/auth", &["server/core"]),
+    ("server/cluster", &["server/core"]),
+    ("server/backup", &["server/cluster", "server/secrets"]),
+    ("server", &["server/auth", "server/backup"]),
+    ("sdk", &["api", "crypto/dpop"]),
+    ("agent", &["sdk", "server/wire"]),
+    ("migrate", &["policy", "providers/snapshot", "sdk"]),
+    ("cli", &["agent", "migrate", "server"]),
+    ("tests", &["providers/snapshot"]),
+    ("tests/fuzz", &["server", "tests"]),
+];
+/// A longer file has more than one job.
+const LINES_MAX: usize = 900;
+
+#[test]
+fn crates_use_only_what_they_may() {
+    let listed: Vec<_> = MAY_USE.iter().map(|(member, _)| *member).collect();
+    assert_eq!(members(), listed, "the members of the workspace and the rows of MAY_USE");
+    let workspace = manifest(".");
+    for member in listed {
+        let (manifest, allowed) = (manifest(member), allowed(member));
+        for section in ["dependencies", "build-dependencies", "dev-dependencies"] {
+            let names = manifest.get(section).and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
+            for name in names.filter(|name| name.starts_with("keyward-")) {
+                let used = workspace["workspace"]["dependencies"][name]["path"].as_str().unwrap();
+                // The black-box suites are test targets of the package that has the binary.
+                let is_harness = (member, section, used) == ("cli", "dev-dependencies", "tests");
+                assert!(allowed.contains(used) || is_harness, "{member} may not use {used} ({section})");
+            }
+        }
+        assert!(manifest.get("target").is_none(), "{member}: this test does not read dependencies by target");
+    }
+}
+
+#[test]
+fn every_crate_has_docs_and_the_workspace_lints() {
+    for member in members() {
+        let roots = ["src/lib.rs", "src/main.rs"].map(|path| suite::root().join(&member).join(path));
+        let root = roots.iter().find(|path| path.exists()).unwrap_or_else(|| panic!("{member} has no crate root"));
+        assert!(suite::read(root).starts_with("//! "), "{} does not start with crate docs", root.display());
+        let lints = manifest(&member).get("lints").and_then(|lints| lints.get("workspace")).cloned();
+        assert_eq!(lints, Some(toml::Value::Boolean(true)), "{member} does not use the workspace lints");
+    }
+}
+
+#[test]
+fn no_file_is_too_long() {
+    let files: BTreeSet<_> = members().iter().flat_map(|member| rust_files(&suite::root().join(member))).collect();
+    assert!(files.len() > 500, "found only {} files", files.len());
+    let long: Vec<_> = files.iter().filter(|path| suite::read(path).lines().count() > LINES_MAX).collect();
+    assert!(long.is_empty(), "split these files of more than {LINES_MAX} lines: {long:?}");
+}
+
+/// The transitive closure of [`MAY_USE`].
+fn allowed(member: &str) -> BTreeSet<&'static str> {
+    let (_, direct) = MAY_USE.iter().find(|(name, _)| *name == member).unwrap();
+    direct.iter().flat_map(|used| allowed(used).into_iter().chain([*used])).collect()
+}
+
+fn members() -> Vec<String> {
+    let workspace = manifest(".");
+    let members = workspace["workspace"]["members"].as_array().unwrap();
+    members.iter().map(|member| member.as_str().unwrap().to_owned()).collect()
+}
+
+fn manifest(directory: &str) -> toml::Table {
+    let path = suite::root().join(directory).join("Cargo.toml");
+    suite::read(&path).parse().unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}

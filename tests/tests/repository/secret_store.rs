@@ -1,0 +1,71 @@
+//! Clippy forbids the methods that decrypt and encrypt values outside `SecretStore`. It cannot forbid a table or a field, so
+//! this test does.
+
+use crate::sources::product_sources;
+
+/// The crates below `server/` that serve requests.
+const SEARCHED: [&str; 8] =
+    ["src", "node/src", "peers/src", "core/src", "secrets/src", "auth/src", "cluster/src", "backup/src"];
+const STORE: [&str; 2] = ["secrets/src/store.rs", "secrets/src/store/"];
+
+/// Patterns, and the paths that may contain them besides the store.
+const RULES: [(&[&str], &[&str]); 6] = [
+    // The clients of external stores and files, which only their providers use.
+    (
+        &["providers::vault", "providers::yaml", "providers::file"],
+        &["secrets/src/engines/external/", "secrets/src/engines/folder.rs"],
+    ),
+    // The table of a mount's secrets, found through its engine.
+    (&["engine.names", "engine?.names"], &["core/src/tables/mounts.rs", "backup/src/restore/secrets.rs"]),
+    // The lookups for authorization decisions.
+    (
+        &["engine?.attributes", "engine.attributes", "endpoint.exists"],
+        &[
+            "core/src/authorization/decision.rs",
+            "core/src/pipeline/grants/cache.rs",
+            "core/src/pipeline/pep/verdict.rs",
+            "core/src/pipeline/login.rs",
+            "src/sys/openapi.rs",
+        ],
+    ),
+    // No API uses a secret on the caller's behalf yet.
+    (&["Reason::Egress"], &["core/src/authorization/secret/"]),
+    (
+        &["Table::Secrets", "Table::SecretIds", ".secret(&", "SecretRecord::decode"],
+        &[
+            "secrets/src/engines/kv2.rs",        // declares the table of its engine
+            "core/src/runtime/events/change.rs", // holds the rows of a command, still encrypted
+            "core/src/runtime/events/place.rs",  // writes a name into a command
+            "backup/src/format/manifest.rs",     // counts rows
+            "backup/src/format/unpack.rs",       // checks offline that rows decrypt
+        ],
+    ),
+    (
+        &["Table::Entries", "Table::Folders", "tree::"],
+        &[
+            "auth/src/",                               // roles and users are entries of their own mounts
+            "core/src/pipeline/login/",                // reads those
+            "core/src/pipeline/provider/elsewhere.rs", // the settings of an external store
+            "core/src/identity/token/revoke.rs",       // removes a cubbyhole
+            "secrets/src/engines/kv1.rs",              // declares the table of its engine
+            "backup/src/format/manifest.rs",
+        ],
+    ),
+];
+
+#[test]
+fn only_the_secret_store_names_the_tables_of_secrets() {
+    let (mut searched, mut found) = (0, Vec::new());
+    for directory in SEARCHED {
+        for source in product_sources(&format!("server/{directory}")) {
+            let path = format!("{directory}/{}", source.path);
+            let is_allowed = |paths: &[&str]| paths.iter().chain(&STORE).any(|allowed| path.starts_with(allowed));
+            let patterns = RULES.iter().filter(|(_, allowed)| !is_allowed(allowed)).flat_map(|(patterns, _)| *patterns);
+            let present = patterns.filter(|pattern| source.code.contains(**pattern));
+            found.extend(present.map(|pattern| format!("{path} has `{pattern}`")));
+            searched += 1;
+        }
+    }
+    assert!(searched > 300, "found only {searched} files");
+    assert!(found.is_empty(), "use SecretStore: {found:#?}");
+}
