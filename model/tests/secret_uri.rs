@@ -1,6 +1,6 @@
-//! Secret URIs: published vectors, and what holds for every text.
+//! Secret URIs: published vectors and property tests.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![expect(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use keyward_model::secret_uri::{Form, SecretUri, Selector, UriError, escape, kv2, parse_path, unescape};
 use proptest::prelude::*;
@@ -75,7 +75,7 @@ fn resource_names_match_the_published_vectors() {
 }
 
 #[test]
-fn the_base_names_the_secret_alone() {
+fn base_omits_key_and_selector() {
     let uri = SecretUri::parse("openbao+kv2://secret/app/a%20b#token?version=12", Form::Secret).unwrap();
     assert_eq!(uri.base(), "openbao+kv2://secret/app/a%20b");
     assert_eq!(uri.stored_path(), "app/a b");
@@ -84,7 +84,7 @@ fn the_base_names_the_secret_alone() {
 }
 
 #[test]
-fn what_is_stored_has_a_uri_or_none() {
+fn kv2_returns_uri_only_for_valid_paths() {
     assert_eq!(kv2("secret", "prod/a b"), Some("keyward+kv2://secret/prod/a%20b".into()));
     assert_eq!(kv2("secret", "prod/"), Some("keyward+kv2://secret/prod/".into()));
     for (mount, stored) in
@@ -95,7 +95,7 @@ fn what_is_stored_has_a_uri_or_none() {
 }
 
 #[test]
-fn a_name_has_one_spelling() {
+fn rejects_invalid_and_non_canonical_paths() {
     for (written, error) in [
         ("", UriError::IllegalSegment),
         ("a//b", UriError::IllegalSegment),
@@ -121,7 +121,7 @@ fn a_name_has_one_spelling() {
     assert_eq!(parse_path("prod/a%20b/c@d:e+f"), Ok("prod/a b/c@d:e+f".into()));
 }
 
-/// Texts that are nearly URIs.
+/// Generates strings that are valid or nearly valid URIs.
 fn likely() -> impl Strategy<Value = String> {
     let scheme = "(keyward|openbao|yaml|file|db|Keyward)(\\+(kv2|db|kv1))?";
     let path = "([a-c.]|%20|%2[0-9A-Fa-f]|%5[bB]|%[7-9][bB]|/|\\*){0,12}";
@@ -130,12 +130,12 @@ fn likely() -> impl Strategy<Value = String> {
     proptest::string::string_regex(&text).unwrap()
 }
 
-/// URIs of which many mean the same.
+/// A pattern for URIs, many of which are equivalent.
 const ALIKE: &str = "openbao(\\+kv2)?://a/(a|%5[bB])(#(a|%7[bB]))?(\\?(version=[12]|alias=current))?";
 
 proptest! {
     #[test]
-    fn reading_is_idempotent(text in prop_oneof![likely(), any::<String>()], legacy: bool) {
+    fn parsing_is_idempotent(text in prop_oneof![likely(), any::<String>()], legacy: bool) {
         for form in [Form::Secret, Form::Prefix, Form::Pattern] {
             let parse = if legacy { SecretUri::parse_legacy } else { SecretUri::parse };
             let Ok(uri) = parse(&text, form) else { continue };
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn each_path_has_a_text_of_its_own(path: String) {
+    fn escaping_round_trips(path: String) {
         let mut text = String::new();
         escape(&path, &mut text);
         prop_assert_eq!(unescape(&text), Some(path));
@@ -162,7 +162,7 @@ proptest! {
     }
 
     #[test]
-    fn stored_paths_come_back(path in "([a-c. !;\\[]|/){1,12}") {
+    fn stored_paths_round_trip(path in "([a-c. !;\\[]|/){1,12}") {
         if let Some(uri) = kv2("secret", &path) {
             let form = if path.ends_with('/') { Form::Prefix } else { Form::Secret };
             let read = SecretUri::parse(&uri, form).unwrap();

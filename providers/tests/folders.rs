@@ -1,4 +1,4 @@
-//! Secrets in files of a folder, while people and machines change them.
+//! The file and YAML providers, including files that change while they are read.
 
 #![expect(clippy::unwrap_used, reason = "a failing look-up is a failing test")]
 
@@ -30,12 +30,12 @@ fn put(folder: &Path, name: &str, content: impl AsRef<[u8]>) {
 }
 
 #[tokio::test]
-async fn a_yaml_file_is_read_anew_whenever_it_changed() {
+async fn yaml_file_is_reread_after_every_change() {
     let folder = tempfile::tempdir().unwrap();
     let store = Yaml::new(folder.path(), "dev/secrets.yaml");
     let gone = yaml(&store, "app").await.unwrap_err();
     assert_eq!(gone, Fault::Unavailable("the YAML file is not there"));
-    // All have one length, and many the same time.
+    // All contents have the same length, and many the same modification time.
     for number in 100..110 {
         put(folder.path(), "dev/secrets.yaml", format!("app:\n  x: {number}\n"));
         assert_eq!(yaml(&store, "app").await.unwrap(), json!({ "x": number.to_string() }));
@@ -43,7 +43,7 @@ async fn a_yaml_file_is_read_anew_whenever_it_changed() {
     put(folder.path(), "dev/secrets.yaml", "app:\n\tx: hunter2");
     let wrong = "dev/secrets.yaml, line 2, column 1: a tab where YAML wants spaces: indent with spaces";
     assert_eq!(yaml(&store, "app").await.unwrap_err(), Fault::Protocol(wrong.into()));
-    // As editors do that write another file and put it in place, and with the time of the old one.
+    // Replace the file by rename, as editors do, with an old modification time.
     put(folder.path(), "dev/new", "app:\n  x: 999\n");
     fs::File::open(folder.path().join("dev/new")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
     fs::rename(folder.path().join("dev/new"), folder.path().join("dev/secrets.yaml")).unwrap();
@@ -51,7 +51,7 @@ async fn a_yaml_file_is_read_anew_whenever_it_changed() {
 }
 
 #[tokio::test]
-async fn whoever_reads_while_a_file_is_written_gets_the_whole() {
+async fn read_during_write_returns_complete_file() {
     let folder = tempfile::tempdir().unwrap();
     let (store, files) = (Yaml::new(folder.path(), "secrets.yaml"), Files::new(folder.path(), ""));
     for _ in 0..100 {
@@ -59,11 +59,11 @@ async fn whoever_reads_while_a_file_is_written_gets_the_whole() {
         put(folder.path(), "secrets.yaml", "app:\n  x: hun");
         put(folder.path(), "password", "");
         let (whole, text, ()) = tokio::join!(yaml(&store, "app"), file(&files, "password"), async {
-            tokio::task::yield_now().await; // the others have begun
+            tokio::task::yield_now().await; // let the readers start
             put(folder.path(), "secrets.yaml", "app:\n  x: hunter2");
             put(folder.path(), "password", "hunter2");
         });
-        // On a busy machine half a file may stand for long: then nobody can tell.
+        // On a busy machine a partial file may last long enough to look complete, so only fast rounds count.
         if start.elapsed() < Duration::from_millis(100) {
             assert_eq!(whole.unwrap(), json!({ "x": "hunter2" }));
             assert_eq!(text.unwrap(), json!({ "value": "hunter2" }));
@@ -73,7 +73,7 @@ async fn whoever_reads_while_a_file_is_written_gets_the_whole() {
 }
 
 #[tokio::test]
-async fn a_secret_without_versions_is_the_first_one() {
+async fn unversioned_secret_is_version_one() {
     let folder = tempfile::tempdir().unwrap();
     put(folder.path(), "secrets.yaml", "a/b: {x: 1}\na/c: {x: 1}\n");
     put(folder.path(), "a/b", "1");
@@ -104,7 +104,7 @@ async fn a_secret_without_versions_is_the_first_one() {
 }
 
 #[tokio::test]
-async fn a_file_is_a_secret() {
+async fn file_content_becomes_secret_value() {
     let folder = tempfile::tempdir().unwrap();
     let store = Files::new(folder.path(), "run");
     let key = "-----BEGIN KEY-----\nab\n-----END KEY-----\n";
@@ -132,7 +132,7 @@ async fn a_file_is_a_secret() {
 }
 
 #[tokio::test]
-async fn volumes_of_kubernetes_are_read_and_swapped() {
+async fn follows_kubernetes_volume_swap() {
     let folder = tempfile::tempdir().unwrap();
     let volume = folder.path().join("db");
     put(&volume, "..2026_1/password", "one");
@@ -145,7 +145,7 @@ async fn volumes_of_kubernetes_are_read_and_swapped() {
     symlink("..2026_2", volume.join("..data_tmp")).unwrap();
     fs::rename(volume.join("..data_tmp"), volume.join("..data")).unwrap();
     assert_eq!(file(&store, "password").await.unwrap(), json!({ "value": "two" }));
-    // Each file has one name.
+    // Each file is reachable under one path only.
     for path in ["..data/password", "..2026_1/password", "./password", "../db/password", "password/", "/password", ""] {
         assert_eq!(file(&store, path).await.unwrap_err(), Fault::Absent, "{path}");
     }
@@ -158,7 +158,7 @@ async fn volumes_of_kubernetes_are_read_and_swapped() {
 }
 
 #[tokio::test]
-async fn nothing_outside_of_the_folder_and_no_pipe_is_opened() {
+async fn rejects_pipes_and_paths_outside_the_directory() {
     let top = tempfile::tempdir().unwrap();
     let folder = top.path().join("mounts");
     put(top.path(), "outside", "hunter2");

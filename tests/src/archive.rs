@@ -1,4 +1,4 @@
-//! Takes a backup apart and puts one together, with other code than the server's.
+//! Unpacks and packs backup archives, independently of the server's code.
 
 use std::io::Read as _;
 
@@ -21,7 +21,7 @@ pub fn members(file: &[u8]) -> Vec<Member> {
     members
 }
 
-/// A gzipped tar of these members, in which `SHA256SUMS` fits those before it.
+/// Returns a gzipped tar of `members`, with `SHA256SUMS` computed over the members before it.
 pub fn pack(members: &[Member]) -> Vec<u8> {
     let (mut tar, mut sums) = (tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast())), String::new());
     for (name, content) in members {

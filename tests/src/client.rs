@@ -1,6 +1,6 @@
-//! An HTTP/1.1 client that sends what it is told, byte for byte: any verb, any path, any header.
+//! An HTTP/1.1 client that sends any method, path and header byte for byte.
 //!
-//! Clients for programs tidy paths up and refuse what is malformed. The suites must be able to send it.
+//! Ordinary clients normalise paths and reject malformed requests, which the suites must be able to send.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-/// How long an answer may take. The server's own deadline is 90 s; nothing here needs that long.
+/// The default response timeout. The server's own deadline is 90 s; no test needs that long.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// A client with one connection, kept alive between requests.
@@ -19,37 +19,37 @@ pub struct Client {
     connection: Option<BufReader<TcpStream>>,
 }
 
-/// A response: status, headers as they came, body.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Response {
     /// The status code.
     pub status: u16,
-    /// Names and values in the order in which they came.
+    /// Header names and values, in the order received.
     pub headers: Vec<(String, String)>,
     /// The body's bytes.
     pub body: Vec<u8>,
 }
 
 impl Client {
-    /// A client of the server at `http://host:port`. It connects when it first has something to say.
+    /// Creates a client for the server at `http://host:port`. It connects on the first request.
     pub fn new(address: &str, token: &str) -> Self {
         let host = address.strip_prefix("http://").expect("an address with http://").trim_end_matches('/');
         Self { host: host.to_owned(), token: token.to_owned(), patience: ANSWER_MAX, connection: None }
     }
 
-    /// The same, but it waits no longer than this for a connection or for a part of an answer.
+    /// Sets the timeout for connecting and for each read and write.
     #[must_use]
     pub fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 
-    /// The same server for another caller.
+    /// Returns a client for the same server with another token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
         Self { host: self.host.clone(), token: token.to_owned(), patience: self.patience, connection: None }
     }
 
-    /// The same server for a caller without a token.
+    /// Returns a client for the same server without a token.
     #[must_use]
     pub fn without_token(&self) -> Self {
         self.with_token("")
@@ -85,20 +85,20 @@ impl Client {
         self.call("POST", path, Some(body))
     }
 
-    /// Any verb on `/v1/<path>`, with the token and, where there is one, a JSON body.
+    /// Sends any method to `/v1/<path>`, with the token and an optional JSON body.
     pub fn call(&mut self, verb: &str, path: &str, body: Option<&Value>) -> Response {
         self.call_with(verb, path, &[], body)
     }
 
-    /// As [`Client::call`], with further headers.
+    /// Like [`Client::call`], with additional headers.
     pub fn call_with(&mut self, verb: &str, path: &str, more: &[(&str, &str)], body: Option<&Value>) -> Response {
         self.try_call(verb, path, more, body).unwrap_or_else(|error| panic!("{verb} {path}: {error}"))
     }
 
-    /// As [`Client::call_with`].
+    /// Like [`Client::call_with`], but returns I/O errors.
     ///
     /// # Errors
-    /// The connection fails before the whole answer is there.
+    /// The connection fails before the response is complete.
     pub fn try_call(
         &mut self,
         verb: &str,
@@ -119,10 +119,10 @@ impl Client {
         self.send(verb, &format!("/v1/{path}"), &headers, text.as_deref().map(str::as_bytes))
     }
 
-    /// Sends exactly this: `target` and headers as they are, besides `Host` and `Content-Length`.
+    /// Sends `target` and `headers` unchanged, adding only `Host` and `Content-Length`.
     ///
     /// # Errors
-    /// The connection fails before the whole answer is there.
+    /// The connection fails before the response is complete.
     pub fn send(
         &mut self,
         verb: &str,
@@ -142,10 +142,10 @@ impl Client {
         self.raw(&request, verb == "HEAD")
     }
 
-    /// Sends these bytes and reads one response.
+    /// Sends raw bytes and reads one response.
     ///
     /// # Errors
-    /// The connection fails before the whole answer is there.
+    /// The connection fails before the response is complete.
     pub fn raw(&mut self, request: &[u8], head: bool) -> std::io::Result<Response> {
         self.connect()?;
         let mut connection = self.connection.take().ok_or(std::io::ErrorKind::NotConnected)?;
@@ -157,7 +157,7 @@ impl Client {
         Ok(response)
     }
 
-    /// Whether the server ends the connection after the last response, as it said or without saying.
+    /// Whether the server closed the connection after the last response, with or without `Connection: close`.
     pub fn is_hung_up(&mut self) -> bool {
         match &mut self.connection {
             None => true,
@@ -165,11 +165,10 @@ impl Client {
         }
     }
 
-    /// Opens the connection, if there is none or the server has closed it. Whatever fails here, nothing of a request was
-    /// sent.
+    /// Connects unless there is an open connection. If this fails, no part of a request was sent.
     ///
     /// # Errors
-    /// Nobody listens there, or no answer came in time.
+    /// The connection is refused or times out.
     pub fn connect(&mut self) -> std::io::Result<()> {
         if self.connection.as_ref().is_some_and(|connection| !is_closed(connection.get_ref())) {
             return Ok(());
@@ -185,12 +184,12 @@ impl Client {
 }
 
 impl Response {
-    /// The first header of this name, whatever its case.
+    /// Returns the first header with this name, ignoring case.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(given, _)| given.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
-    /// The body as JSON; `null` where there is none.
+    /// Returns the body as JSON, or `null` if it is empty.
     pub fn json(&self) -> Value {
         if self.body.is_empty() {
             return Value::Null;
@@ -203,7 +202,7 @@ impl Response {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// Itself, if it has this status.
+    /// Asserts the status code and returns the response.
     #[track_caller]
     pub fn expect(self, status: u16) -> Self {
         assert_eq!(self.status, status, "{}", self.text());
@@ -211,7 +210,7 @@ impl Response {
     }
 }
 
-/// Whether the other end has said that nothing more comes.
+/// Whether the peer has closed the connection.
 fn is_closed(stream: &TcpStream) -> bool {
     let looked = stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0]));
     let closed = match looked {

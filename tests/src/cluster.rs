@@ -1,4 +1,4 @@
-//! A cluster of `keyward` processes under test: made as an operator makes one, then hurt.
+//! A cluster of `keyward` processes, set up as an operator would, with fault injection.
 
 use std::net::Ipv4Addr;
 use std::os::unix::process::ExitStatusExt as _;
@@ -17,9 +17,9 @@ use crate::reservation::Reservation;
 use crate::server::{Server, binary};
 use crate::{slow_disk, suite};
 
-/// What a cluster may take to agree on something. It takes a second; the rest is for a busy machine.
+/// The time limit for a cluster to converge. It normally takes a second; the rest is for a busy machine.
 pub const SETTLE_MAX: Duration = Duration::from_secs(60);
-/// How long a node may take to answer a question about itself before it counts as silent.
+/// The timeout of status requests, after which a node counts as unresponsive.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Clusters on loopback get blocks of `LOOPBACK_BLOCK` addresses from here on.
 const LOOPBACK_START: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
@@ -28,13 +28,13 @@ const LOOPBACK_BLOCKS: u32 = 1 << 16;
 /// The mount that clients work on: KV v2, and no version is ever pruned.
 pub const MOUNT: &str = "secret";
 
-/// Nodes of one cluster. All are killed when this goes out of scope.
+/// A running cluster. All nodes are killed on drop.
 pub struct Cluster {
-    /// By number; node 0 founded it.
+    /// The nodes by number; node 0 bootstrapped the cluster.
     pub nodes: Vec<Node>,
     /// The root token.
     pub root: String,
-    // Fields are dropped in this order: processes before their network and their folders.
+    // Fields are dropped in this order: processes before their network and directories.
     network: Option<Network>,
     folder: TempDir,
     /// A block of loopback addresses. Each node has its own address, so it keeps its ports across restarts.
@@ -42,32 +42,32 @@ pub struct Cluster {
     _alone: MutexGuard<'static, ()>,
 }
 
-/// One node: its place on disk and in the network, and its process while it has one.
+/// A node's paths and addresses, and its process while it runs.
 pub struct Node {
-    /// `http://host:port` of its API. It keeps it for life.
+    /// The API address, `http://host:port`. It never changes.
     pub address: String,
     /// Host and port for other nodes.
     pub node_address: String,
-    /// Its data folder.
+    /// The data directory.
     pub data: PathBuf,
-    /// What it runs, from its next start on.
+    /// The binary to run, from the next start on.
     pub binary: PathBuf,
     config: PathBuf,
     server: Option<Server>,
     paused: bool,
-    /// How much longer each flush takes, from its next start on.
+    /// The delay added to each flush, from the next start on.
     pub flush: Option<Duration>,
-    /// Where its data folder is, if that is a disk of its own. After the process that uses it.
+    /// The node's own disk, if any. Dropped after the process that uses it.
     disk: Option<Disk>,
 }
 
 impl Cluster {
-    /// So many voters on loopback, each with an address of its own there.
+    /// Starts `nodes` voters, each on its own loopback address.
     pub fn start(nodes: usize) -> Self {
         Self::founded(nodes, None, binary())
     }
 
-    /// As [`Cluster::start`], of another release.
+    /// Like [`Cluster::start`], with the binary of another release.
     pub fn of_release(binary: &Path, nodes: usize) -> Self {
         Self::founded(nodes, None, binary)
     }
@@ -77,12 +77,12 @@ impl Cluster {
         Self::apart_with(nodes, 0)
     }
 
-    /// As [`Cluster::apart`], with room in the network for so many `more`.
+    /// Like [`Cluster::in_namespaces`], with namespaces for `more` additional nodes.
     pub fn apart_with(nodes: usize, more: usize) -> Option<Self> {
         Network::new(nodes + more).map(|network| Self::founded(nodes, Some(network), binary()))
     }
 
-    /// Places for nodes on loopback, and none yet: whoever asks founds the cluster himself.
+    /// Returns a loopback cluster without nodes, for the caller to bootstrap.
     pub fn unfounded() -> Self {
         Self::empty(None)
     }
@@ -113,7 +113,7 @@ impl Cluster {
         cluster
     }
 
-    /// A place for one more node, which does not run.
+    /// Adds a node without starting it, and returns its number.
     pub fn add(&mut self) -> usize {
         let number = self.nodes.len();
         let place = match &self.network {
@@ -124,7 +124,7 @@ impl Cluster {
         number
     }
 
-    /// As [`Cluster::add`], with the data folder on a disk of its own. Only on loopback.
+    /// Like [`Cluster::add`], with the data directory on its own disk. Loopback only.
     pub fn add_on(&mut self, disk: Disk) -> usize {
         let number = self.add();
         let node = &mut self.nodes[number];
@@ -135,28 +135,28 @@ impl Cluster {
         number
     }
 
-    /// The disk of a node that has one of its own.
+    /// Returns the disk of a node added with [`Cluster::add_on`].
     pub fn disk(&self, node: usize) -> &Disk {
         self.nodes[node].disk.as_ref().expect("a node with a disk of its own")
     }
 
-    /// A token with which one more node may join, asked for at a node.
+    /// Requests a join token from node `at`.
     pub fn join_token(&self, at: usize, wishes: &Value) -> String {
         let answer = self.client(at).post("sys/cluster/join-token", wishes).expect(200).json();
         answer["data"]["join_token"].as_str().unwrap_or_else(|| panic!("no token in {answer}")).to_owned()
     }
 
-    /// Starts a node that has a token.
+    /// Starts a node with a join token.
     ///
     /// # Errors
-    /// What it printed, where it ended instead of getting ready.
+    /// Returns its output if it exits before it is ready.
     pub fn join(&mut self, node: usize, token: &str) -> Result<(), String> {
         self.launch(node, &["--join", token])
     }
 
     fn launch(&mut self, number: usize, more: &[&str]) -> Result<(), String> {
         let node = &mut self.nodes[number];
-        assert!(node.server.is_none(), "node {number} runs");
+        assert!(node.server.is_none(), "node {number} is already running");
         let mut command = match (&self.network, &node.disk, node.flush) {
             (Some(network), ..) => network.command(number, &node.binary),
             (None, Some(disk), _) => disk.command(&node.binary),
@@ -164,14 +164,14 @@ impl Cluster {
             (None, None, None) => Command::new(&node.binary),
         };
         let server = Server::launch(command.arg("server").arg("--config").arg(&node.config).args(more))?;
-        assert_eq!(server.address, node.address, "node {number} listens where it was told to");
+        assert_eq!(server.address, node.address, "node {number} listens on its configured address");
         node.server = Some(server);
         Ok(())
     }
 
-    /// The process of a node that runs.
+    /// Returns the process of a running node.
     pub fn server(&self, node: usize) -> &Server {
-        self.nodes[node].server.as_ref().unwrap_or_else(|| panic!("node {node} does not run"))
+        self.nodes[node].server.as_ref().unwrap_or_else(|| panic!("node {node} is not running"))
     }
 
     /// A client of one node, with the root token.
@@ -179,14 +179,14 @@ impl Cluster {
         Client::new(&self.nodes[node].address, &self.root)
     }
 
-    /// Where the nodes' folders are: `node0` and so on.
+    /// The parent of the nodes' directories (`node0` and so on).
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The network, if the nodes are apart.
+    /// The network of a cluster that runs in namespaces.
     pub fn network(&self) -> &Network {
-        self.network.as_ref().expect("a cluster whose nodes are apart")
+        self.network.as_ref().expect("a cluster in network namespaces")
     }
 
     /// Nodes that run and are not paused.
@@ -199,25 +199,25 @@ impl Cluster {
         (0..self.nodes.len()).filter(|node| !nodes.contains(node)).collect()
     }
 
-    /// Which of these nodes says that it leads, if one does.
+    /// Returns the node among `nodes` that reports itself as leader, if any.
     pub fn leader_among(&self, nodes: &[usize]) -> Option<usize> {
         let leads =
             |node: usize| self.ask(node, "sys/leader").is_some_and(|answer| answer["is_self"] == true).then_some(node);
         nodes.iter().copied().find_map(leads)
     }
 
-    /// The node that leads, when there is one, and how long that took.
+    /// Waits for a leader, and returns it with the time waited.
     pub fn await_leader(&self, among: &[usize]) -> (usize, Duration) {
         self.wait("a leader", || self.leader_among(among))
     }
 
-    /// What a node says about itself; nothing if it is silent.
+    /// Reads `path` from a node. Returns `None` unless it responds with 200 in time.
     pub fn ask(&self, node: usize, path: &str) -> Option<Value> {
         let answer = self.client(node).with_patience(PATIENCE).try_call("GET", path, &[], None).ok()?;
         (answer.status == 200).then(|| answer.json())
     }
 
-    /// Waits until all nodes that run are voters under one leader, and each has what the leader has.
+    /// Waits until all running nodes are voters and have caught up with the leader.
     pub fn settle(&self) {
         let awake = self.awake();
         self.wait("all nodes are voters", || {
@@ -227,7 +227,7 @@ impl Cluster {
         self.agree(&awake);
     }
 
-    /// The members, as a node tells them.
+    /// Returns the members as reported by node `at`.
     pub fn members(&self, at: usize) -> Option<Vec<Value>> {
         self.ask(at, "sys/cluster/members")?["data"]["members"].as_array().cloned()
     }
@@ -236,7 +236,7 @@ impl Cluster {
     pub fn agree(&self, nodes: &[usize]) {
         let index = |node, what: &str| self.ask(node, "sys/leader")?[what].as_u64();
         let (target, _) =
-            self.wait("a leader that says how far it is", || index(self.leader_among(nodes)?, "raft_committed_index"));
+            self.wait("a leader that reports its commit index", || index(self.leader_among(nodes)?, "raft_committed_index"));
         for node in nodes {
             self.wait(&format!("node {node} at {target}"), || {
                 index(*node, "raft_applied_index").filter(|applied| *applied >= target)
@@ -244,10 +244,10 @@ impl Cluster {
         }
     }
 
-    /// Waits for something of this cluster; when it does not come, what each node says of itself is told.
+    /// Polls until the closure returns `Some`. On timeout, prints each node's status and panics.
     pub fn wait<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> (T, Duration) {
         suite::try_wait(SETTLE_MAX, look).unwrap_or_else(|| {
-            let tell = |path: &str, node| self.ask(node, path).map_or("silent".to_owned(), |said| said.to_string());
+            let tell = |path: &str, node| self.ask(node, path).map_or("no response".to_owned(), |said| said.to_string());
             for node in self.awake() {
                 eprintln!("node {node}: {}\n{}", tell("sys/leader", node), tell("sys/cluster/members", node));
             }
@@ -255,55 +255,55 @@ impl Cluster {
         })
     }
 
-    /// Ends a node at once, as `kill -9` does.
+    /// Kills a node with `SIGKILL`.
     pub fn kill(&mut self, node: usize) {
         let mut server = self.take(node);
         let status = server.kill();
         assert_eq!(status.signal(), Some(9), "node {node} ended by itself: {status}\n{}", server.stderr());
     }
 
-    /// Asks a node to end and waits until it has.
+    /// Stops a node gracefully and waits for it to exit.
     pub fn stop(&mut self, node: usize) {
         let mut server = self.take(node);
         let status = server.stop();
         assert!(status.success(), "node {node}: {status}\n{}", server.stderr());
     }
 
-    /// Waits until a node ends by itself; gives what it wrote to standard error.
+    /// Waits for a node to exit on its own, and returns its standard error.
     pub fn await_end(&mut self, node: usize) -> String {
         let mut server = self.take(node);
-        suite::wait_for("the node ends", SETTLE_MAX, || (!server.is_alive()).then_some(()));
+        suite::wait_for("the node exits", SETTLE_MAX, || (!server.is_alive()).then_some(()));
         server.kill();
         server.stderr()
     }
 
     fn take(&mut self, node: usize) -> Server {
         self.nodes[node].paused = false;
-        self.nodes[node].server.take().unwrap_or_else(|| panic!("node {node} does not run"))
+        self.nodes[node].server.take().unwrap_or_else(|| panic!("node {node} is not running"))
     }
 
-    /// Starts a node again that was ended.
+    /// Restarts a stopped node.
     pub fn restart(&mut self, node: usize) {
         self.try_restart(node).unwrap_or_else(|failure| panic!("node {node} does not start again: {failure}"));
     }
 
-    /// As [`Cluster::restart`].
+    /// Like [`Cluster::restart`], but does not panic.
     ///
     /// # Errors
-    /// What it printed, where it ended instead of getting ready.
+    /// Returns the node's output if it exits before it is ready.
     pub fn try_restart(&mut self, node: usize) -> Result<(), String> {
         self.launch(node, &[])
     }
 
-    /// Stops a node in its tracks: it is there, and does nothing.
+    /// Suspends a node with `SIGSTOP`.
     pub fn pause(&mut self, node: usize) {
         let server = self.server(node);
         server.signal("STOP");
-        suite::wait_for("the node stands still", SETTLE_MAX, || (server.state() == 'T').then_some(()));
+        suite::wait_for("the node is suspended", SETTLE_MAX, || (server.state() == 'T').then_some(()));
         self.nodes[node].paused = true;
     }
 
-    /// Lets a paused node go on.
+    /// Resumes a paused node.
     pub fn resume(&mut self, node: usize) {
         self.server(node).signal("CONT");
         self.nodes[node].paused = false;
@@ -335,7 +335,7 @@ impl Node {
         }
     }
 
-    /// Changes its configuration, for its next start.
+    /// Changes the configuration for the next start.
     pub fn configure(&self, change: impl FnOnce(&mut toml::Table)) {
         let mut table: toml::Table = suite::read(&self.config).parse().unwrap();
         change(&mut table);

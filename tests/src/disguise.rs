@@ -1,9 +1,9 @@
-//! A value in the forms in which it can leave its place: as it is, encoded, escaped, turned around.
+//! Finds leaked values in any common form: plain, encoded, escaped or reversed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 
-/// The forms of a value, each with its name. `value` should have 16 bytes at least, or chance will find it everywhere.
+/// Returns the named encodings of `value`. It should have at least 16 bytes, to avoid chance matches.
 pub fn forms(value: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     let mut forms = vec![
         ("plain", value.to_vec()),
@@ -26,7 +26,7 @@ pub fn forms(value: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
         forms.push(("escaped by Rust", text.escape_debug().to_string().into_bytes()));
     }
     for before in 0..3_usize {
-        // What stands before a value shifts its base64; the characters that its neighbours touch are left out.
+        // Preceding bytes shift a value's base64, so omit the characters that depend on its neighbours.
         let mut shifted = vec![0; before];
         shifted.extend_from_slice(value);
         let (skip, keep) = ([0, 2, 3][before], shifted.len() / 3 * 4);
@@ -40,7 +40,7 @@ pub fn forms(value: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     forms
 }
 
-/// Looks for many values in all their forms at once.
+/// Searches for many values in all their encodings at once.
 pub struct Finder {
     needles: Vec<(String, &'static str, Vec<u8>)>,
     /// Needles by their first two bytes.
@@ -48,7 +48,7 @@ pub struct Finder {
 }
 
 impl Finder {
-    /// For these values, each with a name.
+    /// Creates a finder for these named values.
     pub fn new<'a>(values: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
         let mut finder = Self { needles: Vec::new(), by_start: vec![Vec::new(); 1 << 16] };
         for (name, value) in values {
@@ -61,12 +61,12 @@ impl Finder {
         finder
     }
 
-    /// Which values are in `hay`, and in which form.
+    /// Returns the name and encoding of each value found in `hay`.
     pub fn find(&self, hay: &[u8]) -> Vec<String> {
         let mut found = std::collections::BTreeSet::new();
         for (number, chunk) in hay.chunks(CHUNK).enumerate() {
             if chunk == &ZEROES[..chunk.len()] {
-                continue; // files are long before they are full
+                continue; // preallocated files are mostly zeroes
             }
             for at in number * CHUNK..(number * CHUNK + chunk.len()).min(hay.len().saturating_sub(1)) {
                 for index in &self.by_start[start(&hay[at..])] {
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disguised_value_is_found() {
+    fn finds_encoded_values() {
         let value = b"canary-\"quoted\"-0123456789";
         let text = std::str::from_utf8(value).unwrap();
         let doubly = serde_json::to_string(&serde_json::to_string(text).unwrap()).unwrap();

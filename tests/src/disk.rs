@@ -1,6 +1,6 @@
-//! A disk that is small enough to run full: a file system in memory, in a mount namespace of its own.
+//! A disk small enough to fill up: a tmpfs in its own mount namespace.
 //!
-//! A process holds the namespace, so that the disk outlives the servers that are started on it and killed.
+//! A helper process holds the namespace open, so the disk outlives the servers that use it.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -9,15 +9,15 @@ use std::process::{Child, Command, Stdio};
 
 use crate::{prerequisite, suite};
 
-/// A file system of a given size. It goes away with this, once no server uses it any more.
+/// A file system of a given size. It is unmounted once this is dropped and no server uses it.
 pub struct Disk {
     holder: Child,
-    /// What `nsenter` enters besides the mounts.
+    /// Whether `nsenter` must also enter a user namespace.
     user: bool,
     folder: PathBuf,
 }
 
-/// Mounts, says so, and holds the namespace until whoever started it goes away.
+/// Mounts the disk, prints `mounted`, and holds the namespace until its standard input closes.
 const HOLD: &str = r#"mount -t tmpfs -o "size=$1" keyward "$0" && echo mounted && exec cat"#;
 
 impl Disk {
@@ -32,7 +32,7 @@ impl Disk {
     }
 
     fn mount(folder: &Path, mib: u64) -> Result<Self, String> {
-        // As the other namespace finds it: no link in it leads elsewhere.
+        // Resolve symlinks, so that the path is the same inside the namespace.
         let folder = &folder.canonicalize().map_err(|error| format!("{}: {error}", folder.display()))?;
         let mut why = String::new();
         for user in [true, false] {
@@ -55,7 +55,7 @@ impl Disk {
         let mut disk = Self { holder, user, folder: folder.to_owned() };
         let mut said = [0; 8];
         if disk.holder.stdout.as_mut().unwrap().read_exact(&mut said).is_ok() {
-            fs::read_dir(disk.seen()).map_err(|error| format!("looking at it: {error}"))?;
+            fs::read_dir(disk.seen()).map_err(|error| format!("cannot list the mount: {error}"))?;
             let entered = disk.command(Path::new("true")).output().map_err(|error| format!("nsenter: {error}"))?;
             let said = String::from_utf8_lossy(&entered.stderr).trim().to_owned();
             return if entered.status.success() { Ok(disk) } else { Err(said) };
@@ -65,18 +65,18 @@ impl Disk {
         Err(said.trim().to_owned())
     }
 
-    /// The disk's folder, for who was started with [`Disk::command`].
+    /// The mount point, for processes started with [`Disk::command`].
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The same folder for this process, and for those that it starts otherwise.
+    /// The path of the disk from outside the namespace.
     pub fn seen(&self) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         root.join(self.folder.strip_prefix("/").unwrap())
     }
 
-    /// `program` where the disk is mounted. The process that starts is the program itself.
+    /// Returns a command that runs `program` in the disk's namespace. The spawned process is the program itself.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.holder.id()));
@@ -87,7 +87,7 @@ impl Disk {
         command
     }
 
-    /// Fills it to the last byte with one big file.
+    /// Fills the disk completely with one large file.
     pub fn fill(&self) {
         let mut ballast = File::create(self.ballast()).unwrap();
         let block = vec![1; 1 << 20];
@@ -102,13 +102,13 @@ impl Disk {
         }
     }
 
-    /// Takes all that is free at one instant: no write comes between.
+    /// Removes all free space atomically, so that no write can interleave.
     pub fn fill_at_once(&self) {
-        // Refused, for being less than what is used, if something was written since it was asked.
+        // The resize fails if more was written since the usage was read.
         while !self.resize(&format!("{}k", self.used_kib())) {}
     }
 
-    /// Makes it `mib` MiB large, with nothing on it but what servers wrote.
+    /// Resizes the disk to `mib` MiB and removes the filler file.
     pub fn clear(&self, mib: u64) {
         assert!(self.resize(&format!("{mib}m")), "a larger disk was refused");
         match fs::remove_file(self.ballast()) {
@@ -130,7 +130,7 @@ impl Disk {
 
     fn resize(&self, size: &str) -> bool {
         let mut mount = self.command(Path::new("mount"));
-        // With device and type named, no option that the mount has already is given again: some are not ours to give.
+        // Naming the device and type stops `mount` from repeating the existing options, some of which we may not set.
         mount.args(["-t", "tmpfs", "-o", &format!("remount,size={size}"), "keyward"]).arg(&self.folder);
         mount.stderr(Stdio::null());
         mount.status().unwrap().success()

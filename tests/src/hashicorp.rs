@@ -1,4 +1,4 @@
-//! A real HashiCorp Vault, which keeps its data when it is stopped.
+//! A real HashiCorp Vault whose data persists across restarts.
 
 pub mod filled;
 
@@ -33,7 +33,7 @@ pub struct Vault {
 }
 
 impl Vault {
-    /// The name of the key with which [`Vault::sealed_by`] wraps, in the engine at `transit/`.
+    /// The key in the `transit/` engine that [`Vault::sealed_by`] uses.
     pub const TRANSIT_KEY: &str = "unseal";
 
     /// Starts Vault with file storage and one unseal key, or records a skip if it is not installed.
@@ -41,12 +41,12 @@ impl Vault {
         Self::with(false, "", &json!({ "secret_shares": 1, "secret_threshold": 1 }))
     }
 
-    /// The same with Raft storage and three keys, of which two are needed.
+    /// Like [`Vault::start`], with Raft storage and three unseal keys with a threshold of two.
     pub fn raft() -> Option<Self> {
         Self::with(true, "", &json!({ "secret_shares": 3, "secret_threshold": 2 }))
     }
 
-    /// One with Raft storage whose root key `other` wraps.
+    /// Starts Vault with Raft storage and a transit seal backed by `other`.
     pub fn sealed_by(other: &Self) -> Self {
         other.client().post("sys/mounts/transit", &json!({ "type": "transit" })).expect(204);
         other.client().post(&format!("transit/keys/{}", Self::TRANSIT_KEY), &json!({})).expect(200);
@@ -106,7 +106,7 @@ impl Vault {
         self.folder.path().join("data")
     }
 
-    /// Takes a snapshot of its Raft storage. The file is there as long as this is, also after [`Vault::stop`].
+    /// Takes a Raft snapshot. The file exists until `self` is dropped, even after [`Vault::stop`].
     pub fn snapshot(&self) -> PathBuf {
         let taken = self.client().with_patience(START_MAX).get("sys/storage/raft/snapshot").expect(200);
         let path = tempfile::Builder::new().suffix(".snap").tempfile_in(&self.folder).unwrap().keep().unwrap().1;
@@ -119,7 +119,7 @@ impl Vault {
         Client::new(&self.address, &self.root)
     }
 
-    /// Opens it, and waits until it answers.
+    /// Unseals Vault and waits until it is active.
     pub fn unseal(&self) {
         let mut client = self.client().with_patience(START_MAX);
         let opened = |key| client.put("sys/unseal", &json!({ "key": key })).expect(200).json()["sealed"] == false;
@@ -127,19 +127,19 @@ impl Vault {
         self.is_active();
     }
 
-    /// Kills it.
+    /// Kills the process.
     pub fn stop(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
     }
 
-    /// Starts it again, sealed.
+    /// Restarts Vault, sealed.
     pub fn restart(&mut self) {
         self.process = run(&self.program, &self.folder);
         self.listens();
     }
 
-    /// Lets it stand still, or go on.
+    /// Suspends or resumes the process.
     pub fn freeze(&self, still: bool) {
         let signal = if still { "-STOP" } else { "-CONT" };
         assert!(Command::new("kill").args([signal, &self.process.id().to_string()]).status().unwrap().success());

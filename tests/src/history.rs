@@ -1,6 +1,6 @@
-//! What clients did to secrets and what came of it: the evidence on which consistency is judged.
+//! Histories of client operations, the input of the consistency checkers.
 //!
-//! A value is a number here, and no two writes have the same one: so a read says which write it saw.
+//! Values are numbers and every write uses a unique one, so a read identifies the write that it saw.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,91 +10,91 @@ use serde::{Deserialize, Serialize};
 
 use crate::suite;
 
-/// What one client did once to one secret.
+/// One operation of one client on one secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Who. A client does one thing after the other.
+    /// The client. Its operations are sequential.
     pub client: u32,
-    /// Which secret.
+    /// The secret.
     pub key: u32,
-    /// When it was sent, in nanoseconds of one monotonic clock for all.
+    /// When the request was sent, in nanoseconds on a shared monotonic clock.
     pub called: u64,
-    /// When the answer was there, or was given up.
+    /// When the response arrived or the client gave up.
     pub returned: u64,
-    /// What was asked for.
+    /// The request.
     pub action: Action,
-    /// What came of it.
+    /// The result.
     pub outcome: Outcome,
 }
 
-/// What is asked of a secret.
+/// A request on a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Action {
-    /// A new version with this value, which becomes the current one.
+    /// Writes a new version, which becomes the current one.
     Put {
-        /// Of this write alone.
+        /// A value unique to this write.
         value: u64,
-        /// The number that must be current; 0: none.
+        /// The expected current version; 0 means that none exists.
         cas: Option<u64>,
     },
-    /// A read, of the current version where no number is given.
+    /// Reads a version, by default the current one.
     Get {
-        /// The number.
+        /// The version number.
         version: Option<u64>,
     },
-    /// The soft deletion of the current version.
+    /// Soft-deletes the current version.
     Delete,
     /// Makes `to` the current version if `from` is.
     Promote {
-        /// The number that must be current.
+        /// The expected current version.
         from: u64,
-        /// The number that is to be.
+        /// The version to make current.
         to: u64,
     },
 }
 
-/// What came of an operation.
+/// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was carried out, or refused because of what is there: the answer tells something about the state.
+    /// The operation was executed, or rejected because of the secret's state. Either way the response reveals that
+    /// state.
     Answered(Answer),
-    /// Certainly nothing was done, and nothing was learnt.
+    /// The operation certainly had no effect and revealed nothing.
     Failed,
     /// It may take effect at any time after its call, or never.
     Unknown,
 }
 
-/// What a server answered.
+/// A server's response to an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// To a put: the number of the new version.
+    /// A put created a version.
     Written {
-        /// The number.
+        /// The new version number.
         version: u64,
     },
-    /// To a deletion or promotion: it is so.
+    /// A deletion or promotion succeeded.
     Done,
-    /// The state is not as expected: a put with another number current, or a promotion with another number current or
-    /// of a version that is not there or deleted.
+    /// A precondition failed: another version is current, or the version to promote is missing or deleted.
     Refused,
-    /// To a read.
+    /// A read returned a value.
     Value {
         /// The number of the version.
         version: u64,
         /// Its value.
         value: u64,
     },
-    /// To a read: that version is soft-deleted.
+    /// A read found a soft-deleted version.
     Deleted {
         /// The number of the version.
         version: u64,
     },
-    /// To a read: no such version.
+    /// A read found no such version.
     Absent,
 }
 
 impl Operation {
-    /// The answer, if there was one.
+    /// Returns the response, if there was one.
     pub fn answer(&self) -> Option<Answer> {
         match self.outcome {
             Outcome::Answered(answer) => Some(answer),
@@ -102,18 +102,18 @@ impl Operation {
         }
     }
 
-    /// Whether it was answered with what was asked for.
+    /// Whether the operation got a response other than a rejection.
     pub fn succeeded(&self) -> bool {
         self.answer().is_some_and(|answer| answer != Answer::Refused)
     }
 
-    /// Whether it changes something if it succeeds.
+    /// Whether the operation changes the secret on success.
     pub fn is_write(&self) -> bool {
         !matches!(self.action, Action::Get { .. })
     }
 }
 
-/// Operations as a line each, which [`load`] reads.
+/// Writes one operation per line, for [`load`].
 ///
 /// # Errors
 /// The file cannot be written.
@@ -122,13 +122,13 @@ pub fn save(history: &[Operation], path: &Path) -> std::io::Result<()> {
     std::fs::write(path, lines.join("\n") + "\n")
 }
 
-/// What [`save`] wrote.
+/// Reads a history written by [`save`].
 pub fn load(path: &Path) -> Vec<Operation> {
     let read = |line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{}: {error}: {line}", path.display()));
     suite::read(path).lines().map(read).collect()
 }
 
-/// Keeps a history that failed below the target folder, so that it can be looked at.
+/// Saves a failed history under the target directory for inspection.
 pub fn keep(history: &[Operation], name: &str) -> PathBuf {
     let path = suite::scratch_dir("histories").join(format!("{name}.jsonl"));
     save(history, &path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -147,14 +147,14 @@ pub fn by_key(history: &[Operation]) -> BTreeMap<u32, Vec<&Operation>> {
     keys
 }
 
-/// A history that no correct server could have made.
+/// A history that no correct server could have produced.
 #[derive(Debug)]
 pub struct Violation {
-    /// Of which secret.
+    /// The affected secret.
     pub key: u32,
-    /// What is wrong with it.
+    /// A description of the violation.
     pub why: String,
-    /// Operations to look at, the one that shows it last.
+    /// The relevant operations; the last one exposes the violation.
     pub evidence: Vec<Operation>,
 }
 

@@ -4,7 +4,7 @@ use keyward_crypto::memory::harden_process;
 use rustix::process::{DumpableBehavior, Resource, dumpable_behavior, getrlimit};
 
 #[test]
-fn the_kernel_took_it() {
+fn kernel_reports_hardened_process() {
     harden_process().unwrap();
     assert_eq!(getrlimit(Resource::Core).current, Some(0));
     assert_eq!(dumpable_behavior().unwrap(), DumpableBehavior::NotDumpable);

@@ -1,4 +1,5 @@
-//! Known answers, and sealed things that must not open: moved, flipped, cut, foreign, of a destroyed key.
+//! Known-answer tests, and ciphertexts that must not open: moved, bit-flipped, truncated, from another domain, or under
+//! a destroyed key.
 
 #![expect(clippy::disallowed_methods, reason = "these are the tests of the envelope")]
 
@@ -39,7 +40,7 @@ fn references_match_the_published_vectors() {
     }
 }
 
-/// The sealed forms must stay readable: what the first build sealed, every later build must open.
+/// Sealed formats must stay readable: every later build must open the blobs that the first build sealed.
 #[test]
 fn blobs_of_format_one_still_open() {
     let mut lines = include_str!("../vectors/format-1.txt").lines().filter(|line| !line.starts_with('#'));
@@ -63,7 +64,7 @@ fn blobs_of_format_one_still_open() {
 }
 
 #[test]
-fn a_row_opens_in_its_place_only() {
+fn row_opens_only_with_its_own_table_and_columns() {
     let (ring, entropy) = ring();
     let row = sealed_row(&ring, &entropy);
     assert_eq!(ring.open_row(Table::Secrets, &row).unwrap().expose(), b"metadata");
@@ -86,7 +87,7 @@ fn a_row_opens_in_its_place_only() {
 }
 
 #[test]
-fn a_version_opens_in_its_place_only() {
+fn version_opens_only_with_its_own_secret_and_number() {
     let (ring, entropy) = ring();
     let blob = ring.seal_version(SECRET, 3, b"hunter2", &entropy);
     let open = |secret, version, wrapped: &[u8], payload: &[u8]| {
@@ -99,10 +100,10 @@ fn a_version_opens_in_its_place_only() {
     let other = ring.seal_version(SECRET, 4, b"hunter2", &entropy);
     assert_eq!(open(SECRET, 3, &blob.wrapped, &other.payload), Err(CryptoError::Integrity));
     assert_eq!(open(SECRET, 3, &other.wrapped, &blob.payload), Err(CryptoError::Integrity));
-    // The same version sealed again has another key: the two halves do not mix.
+    // Sealing the same version again uses a new key, so the wrapped keys and payloads cannot be mixed.
     let again = ring.seal_version(SECRET, 3, b"hunter2", &entropy);
     assert_eq!(open(SECRET, 3, &blob.wrapped, &again.payload), Err(CryptoError::Integrity));
-    // A payload does not pose as a row, nor a row as a payload.
+    // A payload is not accepted as a row.
     let row = Row { body: blob.payload.clone(), ..sealed_row(&ring, &entropy) };
     assert_eq!(ring.open_row(Table::Secrets, &row).unwrap_err(), CryptoError::Malformed);
 }
@@ -122,7 +123,7 @@ fn another_domain_opens_nothing() {
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_found() {
+fn detects_every_bit_flip_and_truncation() {
     let (ring, entropy) = ring();
     let row = sealed_row(&ring, &entropy);
     let blob = ring.seal_version(SECRET, 3, b"hunter2", &entropy);
@@ -154,7 +155,7 @@ fn every_flipped_bit_and_every_cut_is_found() {
 }
 
 #[test]
-fn suites_and_epochs_are_named_in_the_refusal() {
+fn errors_name_the_suite_or_epoch() {
     let (mut ring, entropy) = ring();
     let row = sealed_row(&ring, &entropy);
     let blob = ring.seal_version(SECRET, 3, b"hunter2", &entropy);
@@ -192,7 +193,7 @@ fn rewrapping_leaves_the_payload_alone() {
     assert_eq!(ring.epochs()[0].uses, 1);
 }
 
-/// A cloned machine draws the same randomness: two different texts still never meet under one key.
+/// A cloned machine repeats its random bytes; two different plaintexts must still never share a key.
 #[test]
 fn repeated_randomness_never_seals_two_texts_with_one_key() {
     let (ring, _) = ring();
@@ -204,7 +205,7 @@ fn repeated_randomness_never_seals_two_texts_with_one_key() {
 
 /// Shares made here combine by schoolbook arithmetic over GF(2^8) with polynomial 0x11b, x coordinate last.
 #[test]
-fn shares_are_those_of_vault() {
+fn shamir_shares_match_vault_format() {
     let key = std::array::from_fn(|i| (i * 37) as u8);
     let shares = shamir::split(&key, 5, 3, &SeededEntropy::new(9)).unwrap();
     let shares: Vec<&[u8]> = shares.iter().map(|share| share.expose().as_slice()).collect();
@@ -246,7 +247,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn rows_come_back(key: Vec<u8>, rev: u64, group: Vec<u8>, due: Option<i64>, head: Option<u64>, text: Vec<u8>, seed: u64) {
+    fn rows_round_trip(key: Vec<u8>, rev: u64, group: Vec<u8>, due: Option<i64>, head: Option<u64>, text: Vec<u8>, seed: u64) {
         let (ring, _) = ring();
         let body = ring.seal_row(Table::Entries, &key, rev, &group, due, head, &text, &SeededEntropy::new(seed));
         let row = Row { key, rev, group, due, head, body };
@@ -255,7 +256,7 @@ proptest! {
     }
 
     #[test]
-    fn versions_come_back(secret: [u8; 16], version: u64, text: Vec<u8>, seed: u64) {
+    fn versions_round_trip(secret: [u8; 16], version: u64, text: Vec<u8>, seed: u64) {
         let (ring, _) = ring();
         let blob = ring.seal_version(Id(secret), version, &text, &SeededEntropy::new(seed));
         let opened = ring.open_version(Id(secret), version, &blob.wrapped, &blob.payload).unwrap();

@@ -1,4 +1,4 @@
-//! Several nodes in one process: lost nodes, cut networks, changes of members, reads that are never of the past.
+//! Multi-node tests in one process: node failures, partitions, membership changes and linearizable reads.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -12,7 +12,7 @@ use crate::common::net::{Cluster, TIMING, Told, eventually};
 use crate::common::{Leader, rows};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_acknowledged_is_read_everywhere() {
+async fn acknowledged_writes_are_readable_on_every_node() {
     let cluster = Cluster::of(3).await;
     for _ in 0..30 {
         let written = cluster.write().await;
@@ -26,7 +26,7 @@ async fn what_is_acknowledged_is_read_everywhere() {
     let members = cluster.node(leader).members();
     assert_eq!(members.len(), 3);
     assert!(members.iter().all(|member| member.role == Role::Voter));
-    eventually("the leader knows how far the others are", || {
+    eventually("the leader tracks the followers' progress", || {
         let members = cluster.node(leader).members();
         let known =
             |member: &keyward_raft::Member| member.matched.is_some() && member.heard_ms.is_some_and(|ms| ms < 500);
@@ -40,7 +40,7 @@ async fn what_is_acknowledged_is_read_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_leader_is_replaced_and_comes_back_as_a_follower() {
+async fn failed_leader_is_replaced_and_rejoins_as_follower() {
     let mut cluster = Cluster::of(3).await;
     for _ in 0..3 {
         let leader = cluster.leader().await;
@@ -55,13 +55,13 @@ async fn a_lost_leader_is_replaced_and_comes_back_as_a_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_process_is_gone_is_replaced_before_its_silence_shows() {
+async fn killed_leader_is_replaced_before_election_timeout() {
     for nodes in [3, 5] {
         let mut cluster = Cluster::of(nodes).await;
-        // Without the sign of its closed links its last heartbeat would have to be as old as this.
+        // Time needed to detect the failure from missed heartbeats alone, without the closed connections.
         let silence = Duration::from_millis(TIMING.election_max_ms + TIMING.election_min_ms - TIMING.heartbeat_ms);
         let mut gaps = Vec::new();
-        // On a busy machine one gap says little; one that is short shows that nobody waited for a silence.
+        // Timing is noisy on a busy machine; one short gap proves that the election did not wait for a timeout.
         while gaps.len() < 10 && gaps.iter().all(|gap| *gap > silence / 3) {
             cluster.write().await;
             let leader = cluster.leader().await;
@@ -78,7 +78,7 @@ async fn a_leader_whose_process_is_gone_is_replaced_before_its_silence_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_is_wrong_about_its_leader_changes_nothing() {
+async fn one_follower_losing_the_leader_causes_no_election() {
     let cluster = Cluster::of(3).await;
     cluster.write().await;
     let leader = cluster.leader().await;
@@ -87,19 +87,19 @@ async fn a_follower_that_is_wrong_about_its_leader_changes_nothing() {
     let other = (1..=3).find(|id| *id != leader && *id != wrong).unwrap();
     for _ in 0..5 {
         cluster.net.refuse(leader, wrong);
-        eventually("it misses its leader", || cluster.node(wrong).leadership().borrow().leader.is_none().then_some(()))
+        eventually("the follower loses its leader", || cluster.node(wrong).leadership().borrow().leader.is_none().then_some(()))
             .await;
         cluster.write().await;
         cluster.net.heal(leader, wrong);
         let last = cluster.write().await;
         cluster.agree(last).await;
         assert_eq!(cluster.leader().await, leader);
-        assert_eq!(cluster.node(leader).leadership().borrow().term, term, "nobody was elected");
+        assert_eq!(cluster.node(leader).leadership().borrow().term, term, "no election was held");
     }
-    // If all are wrong about it, it leads nobody any more.
+    // If no follower can reach the leader, a new one is elected.
     cluster.net.refuse(leader, wrong);
     cluster.net.refuse(leader, other);
-    eventually("another leads", || cluster.leads().filter(|id| *id != leader)).await;
+    eventually("another node is leader", || cluster.leads().filter(|id| *id != leader)).await;
     cluster.write().await;
     cluster.rejoin(leader);
     let last = cluster.write().await;
@@ -107,15 +107,15 @@ async fn a_follower_that_is_wrong_about_its_leader_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_was_cut_off_does_not_disturb_when_it_comes_back() {
+async fn rejoining_follower_causes_no_election() {
     let cluster = Cluster::of(3).await;
     cluster.write().await;
     let leader = cluster.leader().await;
     let term = cluster.node(leader).leadership().borrow().term;
     let follower = (1..=3).find(|id| *id != leader).unwrap();
     cluster.isolate(follower);
-    // Long enough to have stood for election several times.
-    eventually("the follower misses its leader", || {
+    // Wait long enough for several election attempts.
+    eventually("the follower loses its leader", || {
         cluster.node(follower).leadership().borrow().leader.is_none().then_some(())
     })
     .await;
@@ -128,11 +128,11 @@ async fn a_follower_that_was_cut_off_does_not_disturb_when_it_comes_back() {
     cluster.agree(last).await;
     cluster.node(follower).read_point().await.unwrap();
     assert_eq!(cluster.leader().await, leader);
-    assert_eq!(cluster.node(leader).leadership().borrow().term, term, "nobody was elected");
+    assert_eq!(cluster.node(leader).leadership().borrow().term, term, "no election was held");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_acknowledges_nothing_and_loses_nothing() {
+async fn isolated_leader_acknowledges_nothing_and_loses_nothing() {
     let cluster = Cluster::of(3).await;
     let written = cluster.write().await;
     let old = cluster.leader().await;
@@ -142,13 +142,13 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing_and_loses_nothing() {
     decider.resume(rows(&reader), reader.meta().unwrap().sum);
     let lonely = cluster.node(old).enqueue(decider.add());
     let read = cluster.node(old).read_point();
-    // Long before it hears of another leader it knows that it has no majority.
+    // The old leader detects the loss of quorum long before it learns of a new leader.
     let told = tokio::time::timeout(Duration::from_secs(10), lonely.unwrap()).await;
     assert!(matches!(told, Ok(Err(SubmitError::Unknown | SubmitError::NotLeader { .. }))), "{told:?}");
     assert!(!cluster.node(old).leads());
     eventually("the others have a leader", || cluster.leads().filter(|id| *id != old)).await;
     let last = cluster.write().await;
-    assert_eq!(last, written + 1, "the lonely write took no effect");
+    assert_eq!(last, written + 1, "the isolated leader's write had no effect");
     assert!(read.await.is_err());
     cluster.rejoin(old);
     let last = cluster.write().await;
@@ -156,28 +156,28 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_follows_a_leader_without_a_majority_grows_old() {
+async fn follower_of_leader_without_quorum_becomes_stale() {
     let cluster = Cluster::of(5).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
     let old = cluster.leader().await;
     let follower = (1..=5).find(|id| *id != old).unwrap();
     let age = || cluster.node(follower).age().unwrap();
-    eventually("it is up to date", || (age() < Duration::from_millis(200)).then_some(())).await;
+    eventually("the follower is up to date", || (age() < Duration::from_millis(200)).then_some(())).await;
     for other in (1..=5).filter(|id| ![old, follower].contains(id)) {
         cluster.net.cut(old, other);
         cluster.net.cut(follower, other);
     }
-    eventually("it is old", || (age() > Duration::from_secs(3)).then_some(())).await;
-    assert_eq!(cluster.node(follower).leadership().borrow().leader, Some(old), "it is still spoken to");
+    eventually("the follower is stale", || (age() > Duration::from_secs(3)).then_some(())).await;
+    assert_eq!(cluster.node(follower).leadership().borrow().leader, Some(old), "the follower still receives heartbeats");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stood_still_does_not_answer_from_the_past() {
+async fn paused_leader_serves_no_stale_reads() {
     let cluster = Cluster::of(3).await;
     cluster.write().await;
     let old = cluster.leader().await;
-    // The raft thread stands still, as it does in a process that is stopped.
+    // Block the Raft thread, as in a suspended process.
     let (resume, resumed) = mpsc::channel::<()>();
     cluster.node(old).spawn(async move { assert!(resumed.recv().is_err()) });
     eventually("the others have a leader", || {
@@ -192,8 +192,8 @@ async fn a_leader_that_stood_still_does_not_answer_from_the_past() {
     decider.resume(rows(&reader), reader.meta().unwrap().sum);
     let written = decider.made();
     assert_eq!(cluster.node(new).submit(decider.add()).await, Ok(Outcome::Done));
-    assert!(cluster.node(old).leads(), "it does not know yet");
-    // Asked before it goes on, and again after: never without what was acknowledged meanwhile.
+    assert!(cluster.node(old).leads(), "the paused node still considers itself leader");
+    // Reads requested before and after it resumes must both include the write acknowledged meanwhile.
     let before = cluster.node(old).read_point();
     drop(resume);
     let after = cluster.node(old).read_point();
@@ -207,7 +207,7 @@ async fn a_leader_that_stood_still_does_not_answer_from_the_past() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_read_waits_for_a_leader_that_leads_no_more() {
+async fn reads_succeed_during_leadership_transfers() {
     let cluster = Cluster::of(3).await;
     let over = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (1..=3)
@@ -225,7 +225,7 @@ async fn no_read_waits_for_a_leader_that_leads_no_more() {
     for _ in 0..40 {
         cluster.write().await;
         let leader = cluster.leader().await;
-        // Another may lead by now.
+        // Leadership may already have changed.
         drop(cluster.node(leader).hand_over(None).await);
     }
     over.store(true, Ordering::Relaxed);
@@ -246,11 +246,11 @@ async fn a_state_is_never_ahead_of_its_own_log() {
     cluster.running[&slow].disk.hold();
     let last = cluster.write().await;
     let committed = cluster.node(leader).status().applied;
-    eventually("it knows what the others committed", || {
+    eventually("the slow node learns the commit index", || {
         (cluster.node(slow).status().committed >= committed).then_some(())
     })
     .await;
-    // Long enough to have applied it many times.
+    // Far longer than applying the entry would take.
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(reader.meta().unwrap().applied, before);
     cluster.running[&slow].disk.release();
@@ -258,7 +258,7 @@ async fn a_state_is_never_ahead_of_its_own_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_for_the_disk_is_not_acknowledged_to_a_new_leader_either() {
+async fn unsynced_entries_are_not_acknowledged_to_new_leader() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
@@ -267,11 +267,11 @@ async fn what_waits_for_the_disk_is_not_acknowledged_to_a_new_leader_either() {
     let durable = cluster.node(slow).status().last_log_index;
     let disk = cluster.running[&slow].disk.clone();
     disk.hold_appends();
-    // More than goes in one piece: the first ones of the next leader have nothing that is new.
+    // More than one batch, so the next leader's first batches contain no new entries.
     for _ in 0..10 {
         cluster.fill(1000).await;
     }
-    // On a busy machine it takes more than one try; and another may lead by now.
+    // A busy machine may need several attempts, and leadership may already have changed.
     for _ in 0..20 {
         if cluster.leader().await != next {
             drop(cluster.node(cluster.leader().await).hand_over(Some(next)).await);
@@ -282,7 +282,7 @@ async fn what_waits_for_the_disk_is_not_acknowledged_to_a_new_leader_either() {
         cluster.write().await;
         let members = cluster.node(next).members();
         let matched = members.iter().find(|member| member.node == slow).unwrap().matched;
-        assert!(matched <= durable, "it has {durable:?} on its disk, and said {matched:?}");
+        assert!(matched <= durable, "{durable:?} is durable, but {matched:?} was acknowledged");
     }
     assert_eq!(cluster.leader().await, next);
     disk.release();
@@ -294,7 +294,7 @@ async fn what_waits_for_the_disk_is_not_acknowledged_to_a_new_leader_either() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_point_comes_after_the_observer() {
+async fn read_point_waits_for_the_observer() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|id| *id != leader).unwrap();
@@ -304,12 +304,12 @@ async fn a_read_point_comes_after_the_observer() {
         cluster.write().await;
         let written = cluster.store(leader).reader().unwrap().meta().unwrap().applied.unwrap().index;
         cluster.node(follower).read_point().await.unwrap();
-        assert!(told.applied.load(Ordering::SeqCst) >= written, "caches are of the past");
+        assert!(told.applied.load(Ordering::SeqCst) >= written, "caches are stale");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_behind_a_purged_log_gets_a_snapshot_under_its_readers() {
+async fn learner_installs_snapshot_while_readers_are_open() {
     let mut cluster = Cluster::alone(64 << 10);
     while cluster.node(1).status().purged.is_none() {
         cluster.fill(100).await;
@@ -330,7 +330,7 @@ async fn a_learner_behind_a_purged_log_gets_a_snapshot_under_its_readers() {
     cluster.node(2).read_point().await.unwrap();
     cluster.node(1).promote(2).await.unwrap();
     drop(reader);
-    // After a kill it finds what was installed, and goes on.
+    // After a crash the node restarts from the installed snapshot.
     cluster.kill(2);
     cluster.start(2);
     let last = cluster.write().await;
@@ -338,10 +338,10 @@ async fn a_learner_behind_a_purged_log_gets_a_snapshot_under_its_readers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_that_is_cut_half_way_arrives_nevertheless() {
+async fn interrupted_snapshot_transfer_completes() {
     let mut cluster = Cluster::alone(64 << 10);
     cluster.fill(6000).await;
-    eventually("the log lets entries go", || cluster.node(1).status().purged).await;
+    eventually("the log is purged", || cluster.node(1).status().purged).await;
     cluster.start(2);
     cluster.net.fuse(1, 2, 1_500_000);
     cluster.node(1).add_learner(2, "node-2").await.unwrap();
@@ -351,11 +351,11 @@ async fn a_snapshot_that_is_cut_half_way_arrives_nevertheless() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_stays_for_whoever_gets_a_snapshot() {
+async fn log_is_retained_during_snapshot_transfer() {
     let log_bytes_max = 256 << 10;
     let mut cluster = Cluster::alone(log_bytes_max);
     cluster.fill(6000).await;
-    eventually("the log lets entries go", || cluster.node(1).status().purged).await;
+    eventually("the log is purged", || cluster.node(1).status().purged).await;
     cluster.start(2);
     cluster.net.refuse_after(1, 2, 1_500_000);
     cluster.node(1).add_learner(2, "node-2").await.unwrap();
@@ -369,7 +369,7 @@ async fn the_log_stays_for_whoever_gets_a_snapshot() {
         cluster.fill(100).await;
     }
     let status = cluster.node(1).status();
-    assert!(status.purged <= snapshot && status.applied > snapshot, "it needs what comes after: {status:?}");
+    assert!(status.purged <= snapshot && status.applied > snapshot, "the learner needs the entries after the snapshot: {status:?}");
     cluster.net.heal(1, 2);
     let last = cluster.write().await;
     cluster.agree(last).await;
@@ -378,10 +378,10 @@ async fn the_log_stays_for_whoever_gets_a_snapshot() {
         let files = std::fs::read_dir(cluster.folder(id).join("state")).unwrap();
         files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
     };
-    assert!(!files(&mut cluster, 1).contains(&"outgoing-1.snapshot".to_owned()), "it was made once");
+    assert!(!files(&mut cluster, 1).contains(&"outgoing-1.snapshot".to_owned()), "the snapshot was built only once");
     let left = files(&mut cluster, 2);
     assert!(!left.iter().any(|name| name.starts_with("arrived-") || name.starts_with("incoming")), "{left:?}");
-    // Once it has it, the log is let go as before; and a member that is lost does not keep it for ever.
+    // Once the snapshot is installed, purging resumes; a failed member does not block it forever.
     let purges = |cluster: &Cluster| cluster.node(1).status().purged > snapshot;
     while !purges(&cluster) {
         cluster.fill(100).await;
@@ -392,14 +392,14 @@ async fn the_log_stays_for_whoever_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_leader_without_a_new_snapshot_has_one_for_whoever_comes() {
+async fn restarted_leader_provides_snapshot_to_new_learner() {
     let mut cluster = Cluster::alone(256 << 10);
     cluster.leader().await;
     while cluster.node(1).status().purged.is_none() {
         cluster.fill(200).await;
     }
     cluster.kill(1);
-    // As the audit does at a start, until it has caught up.
+    // Block purging, as the audit log does at startup until it has caught up.
     cluster.start_told(1, Told { keeps: true.into(), ..Told::default() });
     cluster.running[&1].told.keeps.store(false, Ordering::SeqCst);
     cluster.join(2).await;
@@ -408,7 +408,7 @@ async fn a_restarted_leader_without_a_new_snapshot_has_one_for_whoever_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_voter_is_replaced_by_one_that_votes_beside_it_first() {
+async fn replacing_only_voter_promotes_successor_first() {
     let mut cluster = Cluster::alone(256 << 10);
     cluster.start(2);
     cluster.node(1).add_learner(2, "node-2").await.unwrap();
@@ -423,7 +423,7 @@ async fn the_only_voter_is_replaced_by_one_that_votes_beside_it_first() {
     }
     let began = Instant::now();
     while let Err(error) = cluster.node(2).replace(1, 2).await {
-        assert!(began.elapsed() < Duration::from_secs(10), "it has just begun to lead: {error}");
+        assert!(began.elapsed() < Duration::from_secs(10), "the new leader is still not ready: {error}");
     }
     assert_eq!(cluster.node(2).members().iter().map(|member| member.node).collect::<Vec<_>>(), [2]);
     cluster.kill(1);
@@ -431,7 +431,7 @@ async fn the_only_voter_is_replaced_by_one_that_votes_beside_it_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_come_and_go_while_leaders_are_lost() {
+async fn membership_changes_survive_leader_failures() {
     let mut cluster = Cluster::of(3).await;
     cluster.join(4).await;
     for (round, gone) in (0..2).zip([4, 4]) {
@@ -446,7 +446,7 @@ async fn members_come_and_go_while_leaders_are_lost() {
             cluster.write().await;
             cluster.start(leader);
         }
-        // Whoever leads now brings it to its end.
+        // The current leader completes the change.
         let want = if round == 0 { 4 } else { 3 };
         let done = async {
             loop {
@@ -464,9 +464,9 @@ async fn members_come_and_go_while_leaders_are_lost() {
     let removed = cluster.node(4);
     let last = cluster.write().await;
     let term = cluster.node(cluster.leader().await).leadership().borrow().term;
-    assert!(removed.read_point().await.is_err(), "nobody answers a node that was removed");
+    assert!(removed.read_point().await.is_err(), "a removed node gets no response");
     let failures = || cluster.running[&4].told.failures.lock().unwrap().first().cloned();
-    let said = eventually("it notices", failures).await;
+    let said = eventually("the node detects its removal", failures).await;
     assert!(said.contains("was removed from the cluster"), "{said}");
     drop(removed);
     cluster.kill(4);
@@ -485,7 +485,7 @@ async fn members_come_and_go_while_leaders_are_lost() {
     cluster.kill(leader);
     let other = (1..=3).find(|id| *id != leader && *id != next).unwrap();
     cluster.node(next).remove(other).await.unwrap();
-    eventually("it is alone", || cluster.node(next).is_alone().then_some(())).await;
+    eventually("one node remains", || cluster.node(next).is_alone().then_some(())).await;
     assert_eq!(cluster.node(next).remove(next).await, Err(ChangeError::LastVoter { node: next }));
     cluster.kill(other);
     let last = cluster.write().await;
@@ -493,7 +493,7 @@ async fn members_come_and_go_while_leaders_are_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_node_costs_next_to_nothing() {
+async fn redials_to_dead_node_are_limited() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let dead = (1..=3).find(|id| *id != leader).unwrap();
@@ -509,7 +509,7 @@ async fn a_dead_node_costs_next_to_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_state_differs_stops_and_says_so() {
+async fn diverged_node_stops_and_reports_it() {
     let mut cluster = Cluster::of(3).await;
     cluster.fill(10).await;
     let last = cluster.write().await;
@@ -517,13 +517,13 @@ async fn a_node_whose_state_differs_stops_and_says_so() {
     let leader = cluster.leader().await;
     let bad = (1..=3).find(|id| *id != leader).unwrap();
     cluster.kill(bad);
-    // Somebody changes a row and what the rows add up to; no check of the file alone can see it.
+    // Tamper with a row and the state sum together, which no check of the file alone can detect.
     let folder = cluster.folder(bad).join("state");
     crate::common::forge(&folder);
     cluster.start(bad);
     cluster.write().await;
     let failures = || cluster.running[&bad].told.failures.lock().unwrap().first().cloned();
-    let said = eventually("it says so", failures).await;
+    let said = eventually("the node reports the divergence", failures).await;
     assert!(said.contains("differs from that of the leader"), "{said}");
     for (id, running) in cluster.running.iter().filter(|(id, _)| **id != bad) {
         assert_eq!(*running.told.failures.lock().unwrap(), Vec::<String>::new(), "node {id}");
@@ -547,21 +547,21 @@ async fn a_node_moves_to_another_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_and_nodes_under_a_wrong_name_are_turned_away() {
+async fn rejects_unknown_and_misidentified_peers() {
     let cluster = Cluster::of(2).await;
     cluster.write().await;
     for (peer, from, to, since, welcome) in [(2, 2, 1, 0, 0), (9, 9, 1, 0, 3), (9, 2, 1, 0, 2), (2, 2, 7, 0, 2)] {
         let answer = cluster.greet(1, peer, (from, to, since)).await;
         assert_eq!(answer, Some(welcome), "{peer} as {from}");
     }
-    // Who knows of a newer membership is let in: this node may have been away when it was added.
+    // A peer with a newer membership is accepted: this node may have been offline when the peer was added.
     assert_eq!(cluster.greet(1, 9, (9, 1, u64::MAX)).await, Some(0));
 }
 
-/// Faults from a seed, one after the other, while one client writes and reads: nothing acknowledged is lost, no read is of
-/// the past.
+/// Injects a seeded sequence of faults while one client writes and reads. No acknowledged write is lost and no read is
+/// stale.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_whatever_happens() {
+async fn random_faults_lose_no_acknowledged_write() {
     for seed in [1, 2] {
         let mut chance = 0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(seed);
         let mut draw = |below: u64| {
@@ -603,7 +603,7 @@ async fn nothing_is_lost_whatever_happens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_applies_slowly_reads_again_what_it_could_not_keep() {
+async fn slow_follower_rereads_uncached_entries() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let slow = (1..=3).find(|id| *id != leader).unwrap();
@@ -613,13 +613,13 @@ async fn a_follower_that_applies_slowly_reads_again_what_it_could_not_keep() {
     }
     let last = cluster.write().await;
     let (has, applied) = (cluster.node(slow).status().last_log_index, cluster.node(slow).status().applied);
-    assert!(has > applied, "it is behind: {has:?}, {applied:?}");
+    assert!(has > applied, "the follower lags: {has:?}, {applied:?}");
     cluster.running[&slow].told.slow_ms.store(0, Ordering::SeqCst);
     cluster.agree(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_without_room_stays_a_member_and_catches_up() {
+async fn follower_with_full_disk_stays_a_member_and_catches_up() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
@@ -628,7 +628,7 @@ async fn a_follower_without_room_stays_a_member_and_catches_up() {
     let has_room = |cluster: &Cluster, room: bool| cluster.running[&full].told.full.store(!room, Ordering::SeqCst);
     has_room(&cluster, false);
     cluster.write_one_by_one(1100).await;
-    // It still counts: without its word nothing is committed now.
+    // The full node still counts towards the quorum: nothing commits without it now.
     cluster.kill(third);
     let last = cluster.write().await;
     assert!(cluster.node(full).status().applied < cluster.node(leader).status().applied);
@@ -647,7 +647,7 @@ async fn a_follower_without_room_stays_a_member_and_catches_up() {
     cluster.agree(last).await;
 }
 
-/// In a cluster that lives, followers get what they need from the log although it is purged all the time.
+/// In a healthy cluster, followers replicate from the log even though it is purged continuously.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_keeps_up_needs_no_snapshot() {
     let mut cluster = Cluster::alone(64 << 10);
@@ -667,7 +667,7 @@ async fn a_follower_that_keeps_up_needs_no_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_follower_does_not_hold_the_log_and_comes_back_by_snapshot() {
+async fn dead_follower_does_not_block_purge_and_recovers_by_snapshot() {
     let mut cluster = Cluster::alone(64 << 10);
     for id in [2, 3] {
         cluster.join(id).await;
@@ -688,18 +688,18 @@ async fn a_dead_follower_does_not_hold_the_log_and_comes_back_by_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_old_leaves_the_log_of_every_node_though_nobody_writes() {
+async fn old_entries_are_purged_in_idle_cluster() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
     let logs = [1, 2, 3].map(|id| cluster.folder(id).join("log"));
     let holds_a_row = |log: &std::path::PathBuf| {
         let files = std::fs::read_dir(log).unwrap().map(|file| std::fs::read(file.unwrap().path()));
-        // A file may go while they are listed.
+        // A file may be deleted during the listing.
         files.flatten().any(|bytes| bytes.windows(300).any(|window| window == [5; 300]))
     };
     assert!(logs.iter().all(holds_a_row));
-    eventually("all let it go", || {
+    eventually("all nodes purge the row", || {
         cluster.clock.advance(1);
         (!logs.iter().any(holds_a_row)).then_some(())
     })
@@ -708,7 +708,7 @@ async fn what_is_old_leaves_the_log_of_every_node_though_nobody_writes() {
     cluster.agree(last).await;
 }
 
-/// The power fails when a snapshot is in place and the log does not know of it yet.
+/// Simulates a power failure after a snapshot is installed but before the log records it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_that_was_installed_may_be_ahead_of_the_log() {
     let mut cluster = Cluster::alone(u64::MAX);

@@ -1,4 +1,4 @@
-//! A node is dropped in the middle of its work again and again; what was acknowledged is there, once and in order.
+//! Crash recovery: a node is repeatedly dropped mid-work, and acknowledged commands must survive, once and in order.
 
 use keyward_model::Outcome;
 use keyward_raft::{Fresh, Node, StartError, SubmitError};
@@ -19,7 +19,7 @@ async fn acknowledged_commands_survive_every_drop() {
         let store = store(dir.path());
         let seen = Seen::new();
         let node = Node::start(options(dir.path()), store.clone(), seen.clone()).unwrap();
-        // The state is as it was, to the last acknowledged command; what was enqueued and not awaited may be there too.
+        // The state includes every acknowledged command, and possibly some that were enqueued but not awaited.
         let reader = store.reader().unwrap();
         let found = crate::common::rows(&reader);
         assert!(
@@ -47,7 +47,7 @@ async fn acknowledged_commands_survive_every_drop() {
 }
 
 #[tokio::test]
-async fn outcomes_come_back_to_their_commands_and_in_order() {
+async fn outcomes_match_their_commands_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let seen = Seen::new();
     let unpurged = keyward_raft::Options { log_bytes_max: u64::MAX, ..options(dir.path()) };
@@ -56,7 +56,7 @@ async fn outcomes_come_back_to_their_commands_and_in_order() {
     let mut waiting = Vec::new();
     for number in 0..700 {
         if number % 10 == 3 {
-            // Decided on another state: nothing changes, and those after it are not disturbed.
+            // A command based on another state changes nothing and does not affect later commands.
             let mut stale = leader.peek();
             stale.before = keyward_model::StateSum([7; 4]);
             waiting.push((Outcome::Stale, node.enqueue(stale).unwrap()));
@@ -81,7 +81,7 @@ async fn outcomes_come_back_to_their_commands_and_in_order() {
 }
 
 #[tokio::test]
-async fn the_log_stays_small_and_a_node_starts_from_what_is_left() {
+async fn log_stays_bounded_and_node_restarts_after_purge() {
     let dir = tempfile::tempdir().unwrap();
     let mut leader = Leader::default();
     for _ in 0..3 {
@@ -102,7 +102,7 @@ async fn the_log_stays_small_and_a_node_starts_from_what_is_left() {
 }
 
 #[tokio::test]
-async fn what_does_not_belong_together_does_not_start() {
+async fn start_rejects_mismatched_log_state_or_node_id() {
     let dir = tempfile::tempdir().unwrap();
     let refuse = keyward_raft::Options { fresh: Fresh::Refuse, ..options(dir.path()) };
     assert!(matches!(Node::start(refuse, store(dir.path()), Seen::new()), Err(StartError::Empty)));

@@ -1,4 +1,4 @@
-//! Who leads when a leader is told to stop, lacks something, or loses its majority for a moment.
+//! Leadership when the leader steps down, has a failing disk, or briefly loses its quorum.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use crate::common::Leader;
 use crate::common::net::{Cluster, Told, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_handed_over_in_no_time() {
+async fn leadership_transfer_is_fast() {
     let cluster = Cluster::of(3).await;
     let mut gaps = Vec::new();
-    // On a busy machine one gap says little; one that is short shows that nobody waited for a silence.
+    // Timing is noisy on a busy machine; one short gap proves that the transfer did not wait for a timeout.
     while gaps.len() < 30 && gaps.iter().all(|gap| *gap > Duration::from_millis(100)) {
         cluster.write().await;
         let leader = cluster.leader().await;
@@ -23,7 +23,7 @@ async fn leadership_is_handed_over_in_no_time() {
         assert_ne!(cluster.leader().await, leader);
         cluster.agree(last).await;
         let settled: Vec<_> = (1..=3).filter_map(|id| cluster.node(id).settled_term()).collect();
-        assert_eq!(settled, [cluster.node(leader).leadership().borrow().term], "one leads, with all there is");
+        assert_eq!(settled, [cluster.node(leader).leadership().borrow().term], "exactly one leader has applied all entries");
     }
     assert!(gaps.len() < 30, "{gaps:?}");
     let leader = cluster.leader().await;
@@ -34,7 +34,7 @@ async fn leadership_is_handed_over_in_no_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_may_not_lead_hands_over_and_is_not_asked() {
+async fn barred_node_transfers_leadership_and_is_not_chosen() {
     let cluster = Cluster::of(3).await;
     cluster.write().await;
     let leader = cluster.leader().await;
@@ -49,7 +49,7 @@ async fn a_node_that_may_not_lead_hands_over_and_is_not_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_on_its_way_lands_before_a_leader_steps_aside() {
+async fn in_flight_writes_finish_before_leader_steps_down() {
     let cluster = Cluster::of(3).await;
     let made = cluster.write().await;
     cluster.agree(made).await;
@@ -58,7 +58,7 @@ async fn what_is_on_its_way_lands_before_a_leader_steps_aside() {
     let reader = cluster.store(leader).reader().unwrap();
     let mut decider = Leader::default();
     decider.resume(reader.count(Table::Secrets).unwrap(), reader.meta().unwrap().sum);
-    // Others commit it, and this node cannot apply it yet.
+    // The followers commit the writes, but the leader cannot apply them yet.
     let disk = &cluster.running[&leader].disk;
     disk.hold();
     let writes: Vec<_> = (0..20).map(|_| tokio::spawn(node.submit(decider.add()))).collect();
@@ -67,8 +67,8 @@ async fn what_is_on_its_way_lands_before_a_leader_steps_aside() {
     tokio::time::sleep(Duration::from_millis(300)).await;
     let leads_on = (1..=3).all(|id| cluster.node(id).leads() == (id == leader));
     disk.release();
-    assert!(leads_on, "what is on its way lands first");
-    eventually("another leads", || cluster.leads().filter(|id| *id != leader)).await;
+    assert!(leads_on, "in-flight writes finish first");
+    eventually("another node is leader", || cluster.leads().filter(|id| *id != leader)).await;
     for (number, write) in writes.into_iter().enumerate() {
         let outcome = write.await.unwrap();
         let known = matches!(outcome, Ok(Outcome::Done) | Err(SubmitError::NotLeader { .. }));
@@ -77,22 +77,22 @@ async fn what_is_on_its_way_lands_before_a_leader_steps_aside() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_leads_before_it_is_said_that_it_may() {
+async fn no_node_leads_before_campaign_is_enabled() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
     (1..=3).for_each(|id| cluster.kill(id));
     (1..=3).for_each(|id| cluster.begin(id, Told::default()));
-    // Several times as long as it takes to miss a leader.
+    // Several election timeouts.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(cluster.leads(), None);
     cluster.node(2).campaign(Candidacy::Willing);
-    eventually("the one that may leads", || (cluster.leads() == Some(2)).then_some(())).await;
+    eventually("the willing node is leader", || (cluster.leads() == Some(2)).then_some(())).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
 }
 
-/// Three nodes, the one that leads, and its term; the others must not lead.
+/// Returns a three-node cluster whose followers are barred from leading, with its leader and term.
 async fn without_heirs() -> (Cluster, u64, u64) {
     let cluster = Cluster::of(3).await;
     cluster.write().await;
@@ -103,8 +103,8 @@ async fn without_heirs() -> (Cluster, u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_relieves_goes_on() {
-    // Nobody stands, and so nobody is asked.
+async fn leader_continues_without_a_successor() {
+    // There is no candidate, so no transfer is requested.
     let (cluster, leader, term) = without_heirs().await;
     assert_eq!(cluster.node(leader).hand_over(None).await, Err(ChangeError::Timeout));
     // The first attempt succeeds: the failed transfer leaves no pause in which writes are rejected.
@@ -114,31 +114,31 @@ async fn a_leader_that_nobody_relieves_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_nobody_wants_to_lead_another_does_when_told() {
+async fn reluctant_node_leads_when_requested() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
     let leader = cluster.leader().await;
     let term = cluster.node(leader).leadership().borrow().term;
-    // The leader last: as long as another is willing, it hands over.
+    // Change the leader last: it transfers leadership while any other node is willing.
     (1..=3).filter(|id| *id != leader).for_each(|id| cluster.node(id).campaign(Candidacy::Reluctant));
     cluster.node(leader).campaign(Candidacy::Reluctant);
-    // It looks for somebody four times a second.
+    // The leader looks for a successor four times a second.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let led = *cluster.node(leader).leadership().borrow();
-    assert!(led.leads && led.term == term, "nobody is readier: {led:?}");
+    assert!(led.leads && led.term == term, "no node is a better candidate: {led:?}");
     cluster.node(leader).hand_over(None).await.unwrap();
     let next = cluster.leader().await;
     assert_ne!(next, leader);
     let last = cluster.write().await;
     cluster.agree(last).await;
-    assert_eq!(cluster.leader().await, next, "it stays with whoever was told");
+    assert_eq!(cluster.leader().await, next, "the chosen successor stays leader");
     // A clean stop.
     cluster.node(next).shutdown().await.unwrap();
     let heir = cluster.node(next).leadership().borrow().leader;
-    assert!(heir.is_some_and(|heir| heir != next), "another leads before it ends: {heir:?}");
+    assert!(heir.is_some_and(|heir| heir != next), "leadership moves before shutdown: {heir:?}");
     cluster.kill(next);
-    // A process that ends. No election timer helps: none of them stands by itself.
+    // A killed process. Election timers do not help, because reluctant nodes do not campaign on their own.
     cluster.start(next);
     cluster.node(next).campaign(Candidacy::Reluctant);
     let last = cluster.write().await;
@@ -146,22 +146,22 @@ async fn where_nobody_wants_to_lead_another_does_when_told() {
     let leader = cluster.leader().await;
     cluster.kill(leader);
     assert_ne!(cluster.leader().await, leader);
-    // One that must not lead finds one that would rather not, and that one finds one that is willing.
+    // A barred leader transfers to a reluctant node, which transfers to a willing one.
     cluster.start(leader);
     cluster.node(leader).campaign(Candidacy::Reluctant);
     let last = cluster.write().await;
     cluster.agree(last).await;
     let barred = cluster.leader().await;
     cluster.node(barred).campaign(Candidacy::Barred);
-    eventually("another leads", || cluster.leads().filter(|id| *id != barred)).await;
+    eventually("another node is leader", || cluster.leads().filter(|id| *id != barred)).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
     cluster.node(barred).campaign(Candidacy::Willing);
-    eventually("whoever wants to leads", || (cluster.leads() == Some(barred)).then_some(())).await;
+    eventually("the willing node is leader", || (cluster.leads() == Some(barred)).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_handed_over_does_not_come_back() {
+async fn transferred_leadership_is_not_returned() {
     let cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
@@ -170,10 +170,10 @@ async fn what_is_handed_over_does_not_come_back() {
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     others.iter().for_each(|id| cluster.node(*id).campaign(Candidacy::Reluctant));
     let term = node.leadership().borrow().term;
-    assert_eq!(node.hand_over(None).await, Err(ChangeError::Timeout), "nobody would keep it");
+    assert_eq!(node.hand_over(None).await, Err(ChangeError::Timeout), "a reluctant successor would transfer it back");
     let led = *node.leadership().borrow();
     assert!(led.leads && led.term == term, "{led:?}");
-    // About to end, and not ended: nobody gives it back, whatever else is said of it.
+    // A retiring node never gets leadership back, whatever its candidacy.
     node.retire();
     node.campaign(Candidacy::Willing);
     node.hand_over(None).await.unwrap();
@@ -183,14 +183,14 @@ async fn what_is_handed_over_does_not_come_back() {
     assert_eq!(cluster.node(heir).leadership().borrow().term, term + 1, "{}", cluster.show());
     let last = cluster.write().await;
     cluster.agree(last).await;
-    // A clean stop is one that is about to end, without being told.
+    // A clean shutdown implies retiring.
     let third = others.into_iter().find(|id| *id != heir).unwrap();
     cluster.node(heir).campaign(Candidacy::Willing);
     cluster.node(heir).shutdown().await.unwrap();
     assert_eq!(cluster.node(heir).leadership().borrow().leader, Some(third));
 }
 
-/// Three nodes, one of which leads, one lacks much and does not get it, though it is heard, and one must not lead.
+/// Returns a three-node cluster with a leader, a reachable follower that cannot catch up, and a barred follower.
 async fn one_far_behind() -> (Cluster, u64, u64) {
     let cluster = Cluster::of(3).await;
     cluster.write().await;
@@ -202,25 +202,25 @@ async fn one_far_behind() -> (Cluster, u64, u64) {
     for _ in 0..100 {
         cluster.write().await;
     }
-    // It is heard, and what it lacks is too much for its links.
+    // Heartbeats pass, but the missing entries exceed the write size limit.
     cluster.net.narrow(leader, behind, 2048);
     cluster.rejoin(behind);
     let of_it = || node.members().into_iter().find(|member| member.node == behind).unwrap();
-    // For longer than a connection may take that was begun while it was cut off.
+    // Wait out any connection attempt that began during the partition.
     let mut since = Instant::now();
-    eventually("it is heard all the time", || {
+    eventually("the follower responds continuously", || {
         if of_it().heard_ms.is_none_or(|ms| ms > 150) {
             since = Instant::now();
         }
         (since.elapsed() > Duration::from_millis(1100)).then_some(())
     })
     .await;
-    eventually("it hears", || (cluster.node(behind).leadership().borrow().leader == Some(leader)).then_some(())).await;
+    eventually("the follower sees the leader", || (cluster.node(behind).leadership().borrow().leader == Some(leader)).then_some(())).await;
     (cluster, leader, behind)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_is_far_behind_is_not_asked_to_lead() {
+async fn lagging_follower_is_not_chosen_as_successor() {
     let (cluster, leader, behind) = one_far_behind().await;
     let node = cluster.node(leader);
     let of_it = || node.members().into_iter().find(|member| member.node == behind).unwrap();
@@ -232,16 +232,16 @@ async fn whoever_is_far_behind_is_not_asked_to_lead() {
         assert!(of_it().matched < node.status().last_log_index.map(|last| last - 64), "{}", cluster.show());
     }
     let led = *node.leadership().borrow();
-    assert!(led.leads && led.term == term, "nobody else was asked: {led:?}");
+    assert!(led.leads && led.term == term, "no other node was asked to lead: {led:?}");
     cluster.net.widen(leader, behind);
-    eventually("whoever was behind leads", || (cluster.leads() == Some(behind)).then_some(())).await;
+    eventually("the lagging follower is leader", || (cluster.leads() == Some(behind)).then_some(())).await;
     assert_eq!(cluster.node(behind).leadership().borrow().term, term + 1);
     let last = cluster.write().await;
     cluster.agree(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_is_behind_for_a_moment_is_waited_for() {
+async fn transfer_waits_for_briefly_lagging_follower() {
     let (cluster, leader, behind) = one_far_behind().await;
     let node = cluster.node(leader);
     let term = node.leadership().borrow().term;
@@ -257,20 +257,20 @@ async fn whoever_is_behind_for_a_moment_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_lost_its_majority_for_a_moment_leads_on() {
-    // Nobody else takes over meanwhile, and nothing but the majority changes.
+async fn leader_resumes_after_brief_quorum_loss() {
+    // No other node can take over, so only the quorum changes.
     let (cluster, leader, term) = without_heirs().await;
     cluster.isolate(leader);
-    eventually("it notices", || (!cluster.node(leader).leads()).then_some(())).await;
+    eventually("the leader detects the quorum loss", || (!cluster.node(leader).leads()).then_some(())).await;
     cluster.rejoin(leader);
-    eventually("it leads on", || cluster.node(leader).leads().then_some(())).await;
+    eventually("the leader resumes", || cluster.node(leader).leads().then_some(())).await;
     assert_eq!(cluster.node(leader).leadership().borrow().term, term);
     let last = cluster.write().await;
     cluster.agree(last).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_heir_agrees_and_does_nothing_goes_on() {
+async fn leader_continues_when_successor_stalls() {
     let mut cluster = Cluster::of(3).await;
     for vanishes in [false, true] {
         let last = cluster.write().await;
@@ -278,12 +278,12 @@ async fn a_leader_whose_heir_agrees_and_does_nothing_goes_on() {
         let leader = cluster.leader().await;
         let (heir, third) = ((1..=3).find(|id| *id != leader).unwrap(), (1..=3).rfind(|id| *id != leader).unwrap());
         cluster.node(third).campaign(Candidacy::Barred);
-        // It stands, and cannot: its disk does not take its vote.
+        // The successor campaigns but cannot persist its vote.
         cluster.running[&heir].disk.hold();
         let node = cluster.node(leader);
         let handing_over = tokio::spawn(async move { node.hand_over(Some(heir)).await });
         if vanishes {
-            eventually("it stands", || cluster.running[&heir].disk.is_waited_for().then_some(())).await;
+            eventually("the successor campaigns", || cluster.running[&heir].disk.is_waited_for().then_some(())).await;
             cluster.isolate(heir);
             cluster.running[&heir].disk.release();
             cluster.kill(heir);
@@ -306,29 +306,29 @@ async fn a_leader_whose_heir_agrees_and_does_nothing_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_hangs_is_relieved_though_nobody_writes() {
+async fn idle_leader_with_hung_disk_is_replaced() {
     let cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
     let leader = cluster.leader().await;
     let disk = &cluster.running[&leader].disk;
     disk.hold();
-    let next = eventually("another leads", || cluster.leads().filter(|id| *id != leader)).await;
+    let next = eventually("another node is leader", || cluster.leads().filter(|id| *id != leader)).await;
     cluster.write().await;
-    eventually("the old one does not think that it leads", || (!cluster.node(leader).leads()).then_some(())).await;
+    eventually("the old leader steps down", || (!cluster.node(leader).leads()).then_some(())).await;
     assert!(disk.is_waited_for());
     disk.release();
     let last = cluster.write().await;
     cluster.agree(last).await;
     let leadership = cluster.node(leader).leadership();
-    eventually("it follows", || (leadership.borrow().leader == Some(next)).then_some(())).await;
-    assert_eq!(cluster.leader().await, next, "it does not take the lead back");
+    eventually("the node follows the new leader", || (leadership.borrow().leader == Some(next)).then_some(())).await;
+    assert_eq!(cluster.leader().await, next, "the old leader does not regain leadership");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_comes_back_ends_no_leadership() {
+async fn recovered_disk_causes_no_election() {
     let cluster = Cluster::of(3).await;
-    // More than the next leader asks for at first: the old one hears of its heartbeats before it has its entries.
+    // More than the next leader's first batch, so the old leader gets its heartbeats before its entries.
     for _ in 0..10 {
         cluster.fill(1000).await;
     }
@@ -337,22 +337,22 @@ async fn a_disk_that_comes_back_ends_no_leadership() {
     let leader = cluster.leader().await;
     let disk = &cluster.running[&leader].disk;
     disk.hold();
-    let next = eventually("another leads", || cluster.leads().filter(|id| *id != leader)).await;
+    let next = eventually("another node is leader", || cluster.leads().filter(|id| *id != leader)).await;
     let term = cluster.node(next).leadership().borrow().term;
-    // Long enough to give up on everybody it asked.
+    // Long enough for all of the old leader's requests to time out.
     tokio::time::sleep(Duration::from_secs(3)).await;
     disk.release();
     let last = cluster.write().await;
     cluster.agree(last).await;
     for id in 1..=3 {
         let leadership = cluster.node(id).leadership();
-        eventually("it follows", || (leadership.borrow().leader == Some(next)).then_some(())).await;
+        eventually("the node follows the new leader", || (leadership.borrow().leader == Some(next)).then_some(())).await;
         assert_eq!(leadership.borrow().term, term, "{}", cluster.show());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_needed_leads_on_though_its_disk_hangs() {
+async fn leader_with_hung_disk_stays_if_needed_for_quorum() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
@@ -360,7 +360,7 @@ async fn a_leader_that_is_needed_leads_on_though_its_disk_hangs() {
     let (gone, other) = ((1..=3).find(|id| *id != leader).unwrap(), (1..=3).rfind(|id| *id != leader).unwrap());
     cluster.kill(gone);
     cluster.running[&leader].disk.hold();
-    // Longer than it takes to see that a disk hangs, if nobody writes.
+    // Longer than it takes to detect a hung disk in an idle cluster.
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(10) {
         assert_eq!(cluster.node(other).read_point().await, Ok(()), "{}", cluster.show());
@@ -372,7 +372,7 @@ async fn a_leader_that_is_needed_leads_on_though_its_disk_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_answers_reads_beside_a_follower_whose_disk_hangs() {
+async fn leader_serves_reads_while_follower_disk_hangs() {
     let mut cluster = Cluster::of(3).await;
     let last = cluster.write().await;
     cluster.agree(last).await;
@@ -399,7 +399,7 @@ async fn a_leader_answers_reads_beside_a_follower_whose_disk_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_disk_costs_the_lead_only_where_the_others_are_faster() {
+async fn slow_leader_steps_down_only_if_followers_are_faster() {
     const DELAY: Duration = Duration::from_millis(100);
     let cluster = Cluster::of(3).await;
     cluster.write().await;
@@ -422,19 +422,20 @@ async fn a_slow_disk_costs_the_lead_only_where_the_others_are_faster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clean_stop_of_the_leader_leaves_hardly_a_gap() {
+async fn clean_shutdown_transfers_leadership_first() {
     let mut cluster = Cluster::of(3).await;
     cluster.write().await;
     let leader = cluster.leader().await;
     cluster.node(leader).shutdown().await.unwrap();
-    // It stops only when another has taken over: nobody had to miss it first. The third one may hear of it a moment later.
+    // Shutdown returns only after the transfer, so no election timeout is needed. The third node may learn of it
+    // slightly later.
     assert!(!cluster.node(leader).leads());
     let others = (1..=3).filter(|id| *id != leader);
     let known: Vec<_> = others.map(|id| cluster.node(id).leadership().borrow().leader).collect();
     assert!(known.iter().any(|known| *known != Some(leader)), "{known:?}");
     for id in (1..=3).filter(|id| *id != leader) {
         let leadership = cluster.node(id).leadership();
-        eventually("it hears who leads", || leadership.borrow().leader.filter(|leads| *leads != leader)).await;
+        eventually("the node learns the new leader", || leadership.borrow().leader.filter(|leads| *leads != leader)).await;
     }
     cluster.kill(leader);
     cluster.write().await;

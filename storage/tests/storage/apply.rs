@@ -1,11 +1,11 @@
-//! What `apply` does with each kind of command, and what it refuses.
+//! The outcome of `apply` for each kind of command, including rejections.
 
 use keyward_model::{Change, Outcome, Row, StateSum, Table};
 use keyward_storage::{Content, Entry, Position, StoreError, row_digest};
 
 use crate::common::{Database, add, blob, command, next, put, row};
 
-/// What there is before each case: one secret of revision 1 with one version blob, number 5.
+/// The initial state of each case: one secret at revision 1, with version blob 5.
 fn start() -> Database {
     let mut db = Database::new();
     let secret = Row { head: Some(5), ..row(b"a", 1, b"old") };
@@ -14,7 +14,7 @@ fn start() -> Database {
 }
 
 #[test]
-fn a_command_is_done_whole_or_leaves_nothing() {
+fn commands_are_atomic() {
     use Outcome::{Done, Stale};
     let new = || put(Table::Secrets, row(b"b", 1, b"new"));
     let cases: &[(&str, Vec<Change>, Outcome)] = &[
@@ -105,7 +105,7 @@ fn a_stale_command_does_not_stop_the_others() {
 }
 
 #[test]
-fn several_entries_are_one_step_with_everything_beside_it() {
+fn batch_is_stored_with_its_metadata() {
     let mut db = Database::new();
     let zero = StateSum::default();
     let secret = Row { group: b"g".to_vec(), due: Some(-9), head: Some(1 << 40), ..row(b"k", 1, b"body") };
@@ -133,7 +133,7 @@ fn several_entries_are_one_step_with_everything_beside_it() {
 }
 
 #[test]
-fn the_newest_moment_stays_whatever_comes_after_it() {
+fn newest_timestamp_never_decreases() {
     let mut db = Database::new();
     let at = |moment, before, key: &[u8]| keyward_model::Command {
         at: keyward_model::Timestamp(moment),
@@ -169,7 +169,7 @@ fn entries_out_of_order_stop_the_writer() {
         let position = at(2, first.index + 1);
         let after = db.writer.apply(&[Entry { position, content: Content::Blank }]);
         assert!(matches!(after, Err(StoreError::Broken)));
-        assert_eq!(db.store.make_durable().unwrap(), Some(first), "what came before is whole");
+        assert_eq!(db.store.make_durable().unwrap(), Some(first), "earlier entries are intact");
     }
     let mut db = Database::new();
     assert!(db.writer.apply(&[]).unwrap().is_empty());
@@ -197,7 +197,7 @@ fn version_blobs_are_rewrapped_and_erased_for_good() {
 }
 
 #[test]
-fn one_writer_one_process() {
+fn allows_one_writer_and_one_process() {
     let db = Database::new();
     assert!(matches!(db.store.writer(), Err(StoreError::WriterTaken)));
     let again = keyward_storage::Store::open(db.folder.path(), &keyward_storage::Options::default());

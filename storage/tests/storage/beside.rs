@@ -1,4 +1,4 @@
-//! Readers beside the writer and the thread in the background: whatever the moment, they see one state.
+//! Readers see a consistent state while the writer and the background thread run concurrently.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -8,12 +8,12 @@ use keyward_storage::{Kind, Store};
 
 use crate::common::{Database, add, put, row};
 
-/// Rows that are written again and again.
+/// The number of rows that are repeatedly overwritten.
 const ROWS: u8 = 12;
 const WRITES: u64 = 20_000;
 
 #[test]
-fn readers_see_one_state_whatever_goes_on_beside_them() {
+fn readers_see_consistent_state_during_writes() {
     let mut db = Database::new();
     let (store, done) = (db.store.clone(), AtomicBool::new(false));
     thread::scope(|scope| {
@@ -38,7 +38,7 @@ fn readers_see_one_state_whatever_goes_on_beside_them() {
     assert_eq!((verified.found, verified.rows), (verified.meta.sum, ROWS.into()));
 }
 
-/// Puts the next version of a row, whose blob says which it is, and erases the one before.
+/// Writes the next version of a row, with its number as the blob, and erases the previous version.
 fn write(db: &mut Database, number: u64) {
     let (key, rev) = ([(number % u64::from(ROWS)) as u8], number.div_ceil(ROWS.into()));
     let mut changes = vec![
@@ -49,7 +49,7 @@ fn write(db: &mut Database, number: u64) {
     assert_eq!(db.change(changes), Outcome::Done);
 }
 
-/// Looks at everything until it is `done`; how often it could.
+/// Checks the whole state repeatedly until `done`, and returns the number of passes.
 fn read(store: &Store, done: &AtomicBool) -> usize {
     let reader = store.reader().unwrap();
     let mut looks = 0;
@@ -62,7 +62,7 @@ fn read(store: &Store, done: &AtomicBool) -> usize {
             let (again, blob) = reader.secret(&row.key).unwrap().unwrap();
             assert_eq!(again, row);
             assert_eq!(blob.unwrap().payload, row.body, "the blob that the row names");
-            assert!(row.head.unwrap() + u64::from(ROWS) > newest, "a row of before");
+            assert!(row.head.unwrap() + u64::from(ROWS) > newest, "stale row");
         }
         let blobs = reader.versions_after(0, 100).unwrap();
         assert_eq!(blobs.len() as u64, newest.min(ROWS.into()));

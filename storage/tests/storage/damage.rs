@@ -1,4 +1,4 @@
-//! Files that are not ours, from the future, or damaged: refused, or found out. Never a panic.
+//! Foreign, too-new and corrupt database files are rejected or detected, and never cause a panic.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ fn open(folder: &Path) -> Result<Store, StoreError> {
 }
 
 #[test]
-fn what_is_not_ours_is_refused_and_left_alone() {
+fn foreign_file_is_rejected_and_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("state.db");
     let other = Connection::open(&file).unwrap();
@@ -33,7 +33,7 @@ fn what_is_not_ours_is_refused_and_left_alone() {
 }
 
 #[test]
-fn files_that_are_exchanged_under_a_server_are_noticed() {
+fn detects_files_replaced_while_open() {
     let (mut db, mut other) = (Database::new(), Database::new());
     db.settle(vec![put(Table::Secrets, row(b"a", 1, b"x"))]);
     for number in 0..5 {
@@ -49,13 +49,13 @@ fn files_that_are_exchanged_under_a_server_are_noticed() {
     assert!(refused.to_string().contains("exchanged"), "{refused}");
 }
 
-/// Changes a closed database behind our back.
+/// Runs SQL directly on a closed database.
 fn meddle(folder: &Path, sql: &str) {
     Connection::open(folder.join("state.db")).unwrap().execute_batch(sql).unwrap();
 }
 
 #[test]
-fn what_is_newer_or_otherwise_made_is_refused() {
+fn rejects_newer_schema_and_different_migrations() {
     type Case = (&'static str, fn(&StoreError) -> bool);
     let cases: [Case; 4] = [
         ("PRAGMA user_version = 5", |e| matches!(e, StoreError::Newer { found: 5, known: 4, .. })),
@@ -74,11 +74,11 @@ fn what_is_newer_or_otherwise_made_is_refused() {
 }
 
 #[test]
-fn impossible_data_is_named_with_table_and_key() {
+fn corruption_error_names_table_and_key() {
     let mut db = Database::new();
     db.change(vec![put(Table::Secrets, row(&[0xab; 20], 1, b"x"))]);
     let folder = db.close();
-    // The column would take no text; so the schema is bent first.
+    // The column does not accept text, so loosen the schema first.
     meddle(
         folder.path(),
         "PRAGMA writable_schema = ON;
@@ -95,7 +95,7 @@ fn impossible_data_is_named_with_table_and_key() {
 }
 
 #[test]
-fn a_changed_row_does_not_add_up() {
+fn changed_row_breaks_the_state_sum() {
     for sql in [
         "UPDATE secrets SET body = x'99' WHERE key = x'01'",
         "UPDATE secrets SET rev = 1 WHERE key = x'01'",
@@ -116,9 +116,9 @@ fn a_changed_row_does_not_add_up() {
 }
 
 #[test]
-fn a_token_missing_from_its_index_is_found_out() {
+fn detects_token_missing_from_index() {
     let folder = Database::new().close();
-    // The index is hidden while a token comes in, then put back.
+    // Hide the index while a token is inserted, then restore it.
     meddle(
         folder.path(),
         "CREATE TABLE kept AS SELECT * FROM sqlite_schema WHERE name = 'tokens_grp';
@@ -140,7 +140,7 @@ fn a_token_missing_from_its_index_is_found_out() {
     assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
 }
 
-/// A closed database with some of everything, and its rows.
+/// Returns the bytes of a database with data in every table, and its rows.
 fn specimen() -> (Vec<u8>, Vec<(Table, Row)>) {
     let mut db = Database::new();
     let mut rows = Vec::new();
@@ -162,7 +162,8 @@ fn specimen() -> (Vec<u8>, Vec<(Table, Row)>) {
     (fs::read(folder.path().join("state.db")).unwrap(), rows)
 }
 
-/// Opens the bytes as a database and reads all of it. If that works and the sum is right, the rows must be.
+/// Opens the bytes as a database and reads all of it. If that succeeds and the state sum matches, the rows must be
+/// unchanged.
 fn survey(bytes: &[u8], rows: &[(Table, Row)]) -> Result<(), StoreError> {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("state.db"), bytes).unwrap();
@@ -194,7 +195,7 @@ fn survey(bytes: &[u8], rows: &[(Table, Row)]) -> Result<(), StoreError> {
 }
 
 #[test]
-fn flipped_bits_are_found_out_or_harmless() {
+fn bit_flips_are_detected_or_harmless() {
     let (bytes, rows) = specimen();
     survey(&bytes, &rows).unwrap();
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig::with_cases(150));
@@ -212,10 +213,10 @@ fn flipped_bits_are_found_out_or_harmless() {
 }
 
 #[test]
-fn a_cut_or_blanked_file_is_found_out_or_harmless() {
+fn truncated_or_blanked_file_is_detected_or_harmless() {
     let (bytes, rows) = specimen();
     for page in 0..bytes.len() / 4096 {
-        // An empty file is a new database; that the log goes on elsewhere is for the log to notice.
+        // An empty file is a new database; detecting the mismatch with the Raft log is the log's job.
         let kept = (page * 4096).max(1);
         drop(survey(&bytes[..kept], &rows));
         drop(survey(&bytes[..page * 4096 + 100], &rows));

@@ -1,4 +1,4 @@
-//! What survives: a lost process, a cut write-ahead log, a snapshot; and what must not: erased bytes.
+//! Durability across crashes, truncated write-ahead logs and snapshots; erased bytes must not survive.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use keyward_storage::{Kind, Options, Store, StoreError, examine};
 
 use crate::common::{Database, add, put, row};
 
-/// A database with `commands` commands, each a transaction: it changes a row of four and adds a version.
+/// Returns a database after `commands` transactions, each of which changes one of four rows and adds a version.
 fn busy(commands: u64) -> Database {
     let mut db = Database::new();
     for number in 0..commands {
@@ -20,7 +20,7 @@ fn busy(commands: u64) -> Database {
     db
 }
 
-/// What a power loss would leave: the files as they are, at most `wal_bytes` of the write-ahead log.
+/// Copies the files as a power loss would leave them, with at most `wal_bytes` of the write-ahead log.
 fn crash_copy(from: &Path, to: &Path, wal_bytes: usize) {
     fs::copy(from.join("state.db"), to.join("state.db")).unwrap();
     let wal = fs::read(from.join("state.db-wal")).unwrap();
@@ -28,7 +28,7 @@ fn crash_copy(from: &Path, to: &Path, wal_bytes: usize) {
 }
 
 #[test]
-fn nothing_applied_is_lost_with_the_process() {
+fn applied_entries_survive_a_process_crash() {
     let db = busy(30);
     for durable in [false, true] {
         if durable {
@@ -48,7 +48,7 @@ fn nothing_applied_is_lost_with_the_process() {
 }
 
 #[test]
-fn a_cut_log_leaves_an_earlier_state_whole() {
+fn truncated_wal_leaves_a_consistent_earlier_state() {
     let db = busy(12);
     let length = fs::metadata(db.folder.path().join("state.db-wal")).unwrap().len() as usize;
     let mut seen = Vec::new();
@@ -68,11 +68,11 @@ fn a_cut_log_leaves_an_earlier_state_whole() {
 }
 
 #[test]
-fn a_reader_does_not_hold_durability_back() {
+fn open_reader_does_not_block_durability() {
     let mut db = busy(3);
     let reader = db.store.reader().unwrap();
     let first = reader.meta().unwrap();
-    // A moment that stays open would be inside `verify`; a second connection shows that the log is not needed to be empty.
+    // The reader holds no transaction between calls (only during one, such as `verify`), so the checkpoint completes.
     assert!(db.store.checkpoint(Kind::Passive).unwrap().complete);
     db.change(vec![put(Table::Config, row(b"k", 1, b"v"))]);
     assert_eq!(db.store.make_durable().unwrap(), db.writer.applied());
@@ -80,7 +80,7 @@ fn a_reader_does_not_hold_durability_back() {
 }
 
 #[test]
-fn a_look_at_the_log_moves_nothing() {
+fn wal_status_does_not_checkpoint() {
     let db = busy(5);
     let before = db.store.wal().unwrap();
     assert!(before.pages > 0 && before.moved == 0 && !before.complete, "{before:?}");
@@ -112,11 +112,11 @@ fn a_long_reader_does_not_hold_up_the_writer() {
     assert!(db.store.checkpoint(Kind::Restart).unwrap().complete);
     db.settle(vec![put(Table::Secrets, row(b"k", 40, &[7; 3000]))]);
     let log = db.store.wal().unwrap();
-    assert!(log.pages < 10, "it began anew: {log:?}");
+    assert!(log.pages < 10, "the WAL was restarted: {log:?}");
 }
 
 #[test]
-fn the_log_stays_small_by_itself() {
+fn wal_size_stays_bounded() {
     let folder = tempfile::tempdir().unwrap();
     let options = Options { wal_bytes_max: 100_000, ..Options::default() };
     let store = Store::open(folder.path(), &options).unwrap();
@@ -144,8 +144,8 @@ fn erased_bytes_are_gone_from_every_file() {
         let is_left = |fill: &&u8| bytes.windows(20).any(|window| window == &marker(**fill)[..20]);
         fills.iter().filter(is_left).map(|fill| char::from(*fill)).collect()
     };
-    assert_eq!(left(&db).len(), fills.len(), "the search finds what is there");
-    // First the wrapping and a row change, then all of it goes.
+    assert_eq!(left(&db).len(), fills.len(), "the search finds all markers");
+    // First replace the wrapped key and a row, then erase the rest.
     db.settle(vec![Change::Rewrap { id: 100, wrapped: vec![1; 47] }, put(Table::Entries, row(b"e", 2, &[2; 47]))]);
     assert!(db.store.checkpoint(Kind::Truncate).unwrap().complete);
     assert_eq!(left(&db), ['P', 'V', 'L', 'T']);
@@ -159,13 +159,13 @@ fn erased_bytes_are_gone_from_every_file() {
 }
 
 #[test]
-fn a_snapshot_is_the_state_and_takes_its_place() {
+fn installed_snapshot_replaces_the_state() {
     let mut db = busy(20);
     let elsewhere = tempfile::tempdir().unwrap();
     let file = elsewhere.path().join("snapshot.db");
     let held = db.store.snapshot_into(&file).unwrap();
     assert_eq!(held, db.store.reader().unwrap().meta().unwrap());
-    assert!(matches!(db.store.snapshot_into(&file), Err(StoreError::Io { .. })), "never over another file");
+    assert!(matches!(db.store.snapshot_into(&file), Err(StoreError::Io { .. })), "an existing file is never overwritten");
     assert!(file.exists());
     let moved_on = db.change(vec![put(Table::Mounts, row(b"m", 1, b"later"))]);
     assert_eq!(moved_on, Outcome::Done);
@@ -189,7 +189,7 @@ fn a_snapshot_is_the_state_and_takes_its_place() {
     assert_eq!(db.change(vec![put(Table::Mounts, row(b"m", 1, b"again"))]), Outcome::Done);
     assert_eq!(pinned.row(Table::Mounts, b"m").unwrap().unwrap().body, b"later");
     pinned.unpin().unwrap();
-    // The old state's files go with the last that holds it, and take nothing of the new one along.
+    // The old state's files are deleted when its last reader lets go of it; the new state is unaffected.
     assert_eq!(pinned.row(Table::Mounts, b"m").unwrap().unwrap().body, b"again");
     assert_eq!(names(&db.folder), ["state-1.db", "state-1.db-shm", "state-1.db-wal", "state.current", "state.db.lock"]);
     assert_eq!(db.store.installed(), held.applied.map(|at| at.index));
@@ -208,13 +208,13 @@ fn names(folder: &tempfile::TempDir) -> Vec<String> {
 }
 
 #[test]
-fn an_install_that_was_cut_off_leaves_one_of_the_two_states_whole() {
+fn interrupted_install_leaves_old_or_new_state() {
     let db = busy(20);
     let elsewhere = tempfile::tempdir().unwrap();
     let snapshot = elsewhere.path().join("snapshot.db");
     let held = db.store.snapshot_into(&snapshot).unwrap();
     drop(db);
-    // Each step of an install, as a power cut right after it leaves the folder.
+    // The directory contents after a power failure at each step of an install.
     let steps: [&[(&str, &[u8])]; 5] = [
         &[("state-1.db-journal", b"what undoes a change")],
         &[("state.current.new", b"1 1")],
@@ -245,7 +245,7 @@ fn an_install_that_was_cut_off_leaves_one_of_the_two_states_whole() {
 }
 
 #[test]
-fn a_bad_snapshot_is_known() {
+fn detects_corrupt_snapshot() {
     let mut db = busy(9);
     db.change(vec![put(Table::Mounts, row(b"m", 1, b"MARKER"))]);
     let elsewhere = tempfile::tempdir().unwrap();
@@ -267,7 +267,7 @@ fn a_bad_snapshot_is_known() {
 }
 
 #[test]
-fn files_are_for_their_owner_alone() {
+fn files_are_owner_only() {
     let db = busy(1);
     let file = db.folder.path().join("snapshot.db");
     db.store.snapshot_into(&file).unwrap();

@@ -1,4 +1,4 @@
-//! What was destroyed is in no file any more, wherever SQLite moved it before.
+//! Erased data remains in no file, even if SQLite had moved it between pages.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,12 +11,12 @@ use crate::common::{Database, add, put, row};
 
 const ROWS: u64 = 4000;
 
-/// Bytes that name what they belong to, again and again, so that a part of them is enough to know it by.
+/// Returns a repeated marker with `number`, so that a fragment is enough to identify it.
 fn marked(number: u64, times: usize) -> Vec<u8> {
     format!("<{number:08}>").repeat(times).into_bytes()
 }
 
-/// Without an order, as sealed names are.
+/// Returns a random-looking key, like a sealed name.
 fn key(number: u64) -> Vec<u8> {
     let mut key = vec![0; 32];
     SeededEntropy::new(number).fill(&mut key);
@@ -27,12 +27,12 @@ fn is_erased(number: u64) -> bool {
     number % 3 == 1
 }
 
-/// A secret with one version each, a few of them at a time; then a third of them goes.
+/// Writes secrets with one version each, in batches, then erases a third of them.
 fn fill_and_erase(db: &mut Database) {
     let numbers: Vec<u64> = (1..=ROWS).collect();
     for some in numbers.chunks(100) {
         let made = some.iter().flat_map(|number| {
-            // Of all sizes: SQLite moves the more for that.
+            // Varied sizes make SQLite move more data.
             let key = key(*number);
             let times = 5 + usize::from(key[0]) % 56;
             let version = add(*number, &marked(*number, 6), &marked(*number, times));
@@ -49,7 +49,7 @@ fn fill_and_erase(db: &mut Database) {
     }
 }
 
-/// Whose bytes are in the files of `folder`.
+/// Returns the marker numbers found in the database files.
 fn found(folder: &Path) -> BTreeSet<u64> {
     let mut found = BTreeSet::new();
     for name in ["state.db", "state.db-wal"] {
@@ -60,22 +60,22 @@ fn found(folder: &Path) -> BTreeSet<u64> {
     found
 }
 
-/// Those of them that were erased.
+/// Returns the erased marker numbers that are still in the files.
 fn left(folder: &Path) -> Vec<u64> {
     found(folder).into_iter().filter(|number| is_erased(*number)).collect()
 }
 
 #[test]
-fn what_was_moved_before_it_was_erased_is_gone_too() {
+fn erased_data_is_gone_even_if_moved_earlier() {
     let mut db = Database::new();
     fill_and_erase(&mut db);
     assert!(db.store.checkpoint(Kind::Truncate).unwrap().complete);
     let kept = (1..=ROWS).filter(|number| !is_erased(*number)).count();
-    assert_eq!(found(db.folder.path()).len() - left(db.folder.path()).len(), kept, "the search finds what is there");
+    assert_eq!(found(db.folder.path()).len() - left(db.folder.path()).len(), kept, "the search finds all live markers");
     assert_eq!(left(db.folder.path()), [] as [u64; 0]);
 }
 
-/// What an older keyward left: the same tables, changed without looking after what stays behind.
+/// Writes and deletes rows as an older Keyward did, leaving remnants in the file.
 fn soil(file: &Path) {
     let connection = rusqlite::Connection::open(file).unwrap();
     connection.pragma_update(None, "secure_delete", 1).unwrap();
@@ -91,7 +91,7 @@ fn soil(file: &Path) {
 }
 
 #[test]
-fn an_older_file_becomes_clean_once_it_is_open() {
+fn sweep_cleans_file_from_older_release() {
     let folder = Database::new().close();
     soil(&folder.path().join("state.db"));
     assert_ne!(left(folder.path()), [] as [u64; 0], "there is something to find");
@@ -111,7 +111,7 @@ fn an_older_file_becomes_clean_once_it_is_open() {
 }
 
 #[test]
-fn what_a_crash_left_in_the_log_is_gone_after_the_next_start() {
+fn erased_data_in_wal_is_gone_after_crash_recovery() {
     let mut db = Database::new();
     fill_and_erase(&mut db);
     let copy = tempfile::tempdir().unwrap();
@@ -126,7 +126,7 @@ fn what_a_crash_left_in_the_log_is_gone_after_the_next_start() {
 }
 
 #[test]
-fn a_page_that_cannot_be_read_does_not_stop_the_search() {
+fn unreadable_page_does_not_stop_the_sweep() {
     let mut db = Database::new();
     fill_and_erase(&mut db);
     let copy = tempfile::tempdir().unwrap();
@@ -134,13 +134,13 @@ fn a_page_that_cannot_be_read_does_not_stop_the_search() {
         fs::copy(db.folder.path().join(name), copy.path().join(name)).unwrap();
     }
     let after = Database::open(copy);
-    // Pages whose bytes are not there any more: to SQLite that is a disk that does not answer.
+    // Truncate the WAL, so that SQLite gets I/O errors for the missing pages.
     let wal = fs::OpenOptions::new().write(true).open(after.folder.path().join("state.db-wal")).unwrap();
     wal.set_len(wal.metadata().unwrap().len() / 2).unwrap();
     while !after.store.sweep().unwrap() {}
 }
 
-/// Bytes of a value: mostly few, now and then more than a page holds.
+/// Returns a random value size: usually small, occasionally larger than a page.
 fn size(entropy: &SeededEntropy) -> usize {
     let some = below(entropy, 700);
     if below(entropy, 20) == 0 { some * 30 } else { some }
@@ -155,7 +155,7 @@ fn below(entropy: &SeededEntropy, end: usize) -> usize {
 #[test]
 fn overwriting_leaves_every_page_sound() {
     const KEYS: usize = 600;
-    /// Above the marks of rows.
+    /// Offset of version markers, above those of rows.
     const VERSIONS: u64 = 1_000_000;
     let entropy = SeededEntropy::new(7);
     let mut db = Database::new();

@@ -1,4 +1,4 @@
-//! `apply` against the same thing in memory: random commands, some of them stale, some log entries with several.
+//! Compares `apply` with an in-memory model, using random commands (some stale) and entries with several commands.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ impl Model {
     }
 }
 
-/// What a test draws; numbers become real when the state is known.
+/// A generated change, with numbers relative to the state that it is later applied to.
 #[derive(Clone, Debug)]
 enum Step {
     Put { table: Table, row: Row, off: u64 },
@@ -73,7 +73,7 @@ enum Step {
     Erase { back: u64 },
 }
 
-/// Mostly 0.
+/// An offset from the valid revision; usually 0.
 fn off() -> impl Strategy<Value = u64> {
     prop_oneof![9 => Just(0u64), 1 => 1..3u64]
 }
@@ -108,7 +108,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The change that `step` means in the state `model`, which it then changes as if it fitted.
+/// Resolves `step` against `model`, and applies the resulting change to `model` if it is valid.
 fn change(model: &mut Model, step: &Step) -> Change {
     let rev = |model: &Model, table: Table, key: &[u8]| model.rows.get(&(table, key.to_vec())).map_or(0, |row| row.rev);
     let change = match step.clone() {
@@ -125,14 +125,14 @@ fn change(model: &mut Model, step: &Step) -> Change {
     change
 }
 
-/// One log entry: commands, each its steps and whether it was decided on an older state.
+/// A generated log entry: for each command, its steps and whether it is stale.
 type Drawn = Vec<(Vec<Step>, bool)>;
 
 fn entry() -> impl Strategy<Value = Drawn> {
     prop::collection::vec((prop::collection::vec(step(), 0..4), prop::bool::weighted(0.1)), 0..4)
 }
 
-/// What the thread in the background may do between two steps.
+/// Background work that may run between two batches.
 #[derive(Clone, Copy, Debug)]
 enum Background {
     Nothing,
@@ -155,7 +155,7 @@ fn work(store: &Store, work: Background) {
     }
 }
 
-/// Whatever is asked of `reader` is answered as `model` says.
+/// Checks that every query on `reader` matches `model`.
 fn agree(reader: &Reader, model: &Model) -> Result<(), TestCaseError> {
     let verified = reader.verify().unwrap();
     prop_assert_eq!(verified.found, model.sum());
@@ -179,7 +179,7 @@ fn agree(reader: &Reader, model: &Model) -> Result<(), TestCaseError> {
             prop_assert_eq!(reader.row(table, &row.key).unwrap(), Some(row.clone()));
             if table == Table::Secrets {
                 let head = row.head.and_then(|id| model.versions.get(&id).cloned());
-                // Found, found again, and kept.
+                // Read three times, so that the last read comes from the cache.
                 for _ in 0..3 {
                     prop_assert_eq!(reader.secret(&row.key).unwrap(), Some((row.clone(), head.clone())));
                 }
@@ -205,7 +205,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn the_state_is_the_model(
+    fn state_matches_the_model(
         batches in prop::collection::vec((prop::collection::vec(entry(), 1..3), background()), 1..8),
     ) {
         let mut db = Database::new();

@@ -1,5 +1,5 @@
-//! An older keyward, which knows the first three migrations and eleven tables, takes the place of this one and gives it back:
-//! until a row comes into a table that it does not know.
+//! Compatibility with an older Keyward that has three migrations and eleven tables. Downgrading and upgrading again
+//! work until a row is written to a newer table.
 
 use std::path::{Path, PathBuf};
 
@@ -9,9 +9,9 @@ use rusqlite::Connection;
 
 use crate::common::{Database, put, row};
 
-/// The newest migration that the older one knows.
+/// The last migration of the older release.
 const KNOWN: i64 = 3;
-/// What only this one knows.
+/// Tables that the older release lacks.
 const NEW: [Table; 7] = [
     Table::Tenants,
     Table::Subjects,
@@ -22,12 +22,12 @@ const NEW: [Table; 7] = [
     Table::Works,
 ];
 
-/// What an older keyward looks at before it opens a database.
+/// Returns `user_version`, which an older release checks before it opens a database.
 fn version(file: &Path) -> i64 {
     Connection::open(file).unwrap().pragma_query_value(None, "user_version", |row| row.get(0)).unwrap()
 }
 
-/// Makes a database what an older keyward would have made of the same rows.
+/// Converts a database to the older release's schema, with the same rows.
 fn age(file: &Path) {
     let connection = Connection::open(file).unwrap();
     for table in NEW {
@@ -44,14 +44,14 @@ fn snapshot(db: &Database, name: &str) -> PathBuf {
 }
 
 #[test]
-fn an_older_one_opens_the_database_until_a_new_table_has_a_row() {
+fn older_release_can_open_until_a_new_table_has_a_row() {
     for table in NEW {
         let mut db = Database::new();
         let file = db.folder.path().join("state.db");
         for known in Table::ALL.into_iter().filter(|table| !NEW.contains(table)) {
             assert_eq!(db.settle(vec![put(known, row(&[1], 1, b"a"))]), Outcome::Done);
         }
-        // It came and went before the database had it.
+        // The row is added and removed before it reaches SQLite.
         assert_eq!(db.change(vec![put(table, row(&[1], 1, b"a"))]), Outcome::Done);
         assert_eq!(db.settle(vec![Change::Remove { table, key: vec![1], rev: 1 }]), Outcome::Done);
         db = db.reopen();
@@ -68,7 +68,7 @@ fn an_older_one_opens_the_database_until_a_new_table_has_a_row() {
 }
 
 #[test]
-fn a_database_of_an_older_one_gets_the_new_tables() {
+fn older_database_gets_the_new_tables() {
     let mut db = Database::new();
     db.settle(vec![put(Table::Secrets, row(&[1], 1, b"a"))]);
     let mut folder = db.close();
@@ -82,13 +82,13 @@ fn a_database_of_an_older_one_gets_the_new_tables() {
 }
 
 #[test]
-fn snapshots_go_both_ways() {
+fn snapshots_are_compatible_in_both_directions() {
     let mut leader = Database::new();
     leader.change(vec![put(Table::Secrets, row(&[1], 1, b"a")), put(Table::Tokens, row(&[2], 1, b"b"))]);
     let sent = snapshot(&leader, "sent");
     assert_eq!(version(&sent), KNOWN, "an older node takes it");
 
-    // An older leader's, on this node.
+    // Install a snapshot from an older leader.
     age(&sent);
     let held = examine(&sent, &Options::default()).unwrap();
     let mut node = Database::new();
@@ -107,7 +107,7 @@ fn snapshots_go_both_ways() {
 }
 
 #[test]
-fn rows_that_went_with_their_table_are_missed() {
+fn detects_rows_lost_with_a_dropped_table() {
     let mut db = Database::new();
     db.change(vec![put(Table::Leases, row(&[1], 1, b"a"))]);
     let sent = snapshot(&db, "sent");

@@ -1,4 +1,4 @@
-//! `schema.sql` is the sum of all migrations.
+//! `schema.sql` matches the result of all migrations.
 
 use std::fmt::Write as _;
 
@@ -21,7 +21,7 @@ fn migrations_add_up_to_the_schema() {
 }
 
 #[test]
-fn the_file_is_as_it_should_be() {
+fn database_has_the_expected_pragmas() {
     let Database { folder, store, writer } = Database::new();
     drop((store, writer));
     let connection = Connection::open(folder.path().join("state.db")).unwrap();

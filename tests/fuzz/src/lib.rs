@@ -32,11 +32,11 @@ use keyward_wire::json::{Limits, Object};
 
 pub use snapshot::{long_token, vault_snapshot};
 
-/// A target: its name, what it does with the bytes, and bytes to begin with.
+/// A fuzz target with its seed corpus.
 pub struct Target {
-    /// As in `fuzz/fuzz_targets`.
+    /// The name used in `fuzz/fuzz_targets`.
     pub name: &'static str,
-    /// Takes any bytes.
+    /// Runs the target on arbitrary bytes.
     pub run: fn(&[u8]),
     /// Well-formed inputs from which mutations start.
     pub corpus: fn() -> Vec<Vec<u8>>,
@@ -61,11 +61,12 @@ pub const TARGETS: &[Target] = &[
     Target { name: "long_token", run: long_token, corpus: snapshot::long_tokens },
 ];
 
-/// A backup file; and a manifest, totals and a part, one a line, in an archive whose checksums fit.
+/// Fuzzes the backup reader: the input as a whole file, and its lines as the manifest, totals and one part of an
+/// archive with valid checksums.
 pub fn backup(bytes: &[u8]) {
     for file in [bytes, &backup_of(bytes)] {
         if let Ok(summary) = keyward_backup::format::check(file) {
-            assert_eq!(summary.bytes, file.len() as u64, "all of a sound backup was read");
+            assert_eq!(summary.bytes, file.len() as u64, "a valid backup is read to its end");
         }
     }
 }
@@ -97,14 +98,14 @@ fn backups() -> Vec<Vec<u8>> {
     vec![file, blob, row]
 }
 
-/// A request's verb, target and headers.
+/// Fuzzes a request's method, target and headers.
 pub fn path(bytes: &[u8]) {
     const VERBS: &[&str] = &["GET", "LIST", "SCAN", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "get"];
     let Some((verb, target)) = bytes.split_first() else { return };
     let verb = VERBS[usize::from(*verb) % VERBS.len()];
     let (Ok(method), Ok(uri)) = (Method::from_bytes(verb.as_bytes()), Uri::try_from(target)) else { return };
     let Ok(head) = Head::read(&method, &uri) else { return };
-    assert!(!head.path().starts_with("v1/v1/v1/") || target.len() > 9, "a path grew out of nothing");
+    assert!(!head.path().starts_with("v1/v1/v1/") || target.len() > 9, "the path is longer than the target");
     let mut headers = HeaderMap::new();
     if let Ok(value) = HeaderValue::from_bytes(target) {
         for name in ["x-vault-token", "x-vault-wrap-ttl", "content-type", "authorization"] {
@@ -113,7 +114,7 @@ pub fn path(bytes: &[u8]) {
     }
     let built = head.with_body(Id([1; 16]), Timestamp(0), headers, Bytes::new(), IpAddr::V4(Ipv4Addr::LOCALHOST));
     if let Ok(request) = built {
-        assert!(!request.path.split('/').any(|segment| segment == ".." || segment == "."), "a climbing path");
+        assert!(!request.path.split('/').any(|segment| segment == ".." || segment == "."), "the path has a dot segment");
         let _token = request.token();
         if let Ok(params) = request.parameters() {
             params.names();
@@ -121,11 +122,11 @@ pub fn path(bytes: &[u8]) {
     }
 }
 
-/// The destination of backups, a file name there, and a file with S3 credentials.
+/// Fuzzes the parsers for backup destinations, backup file names and S3 credentials files.
 pub fn destination(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     keyward_outbound::s3::Credentials::parse(&text, "default").ok();
-    assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: a name leaves its folder");
+    assert!(Name::parse(&text).is_none() || !text.contains('/'), "{text}: the name escapes its directory");
     if let Ok(location) = Location::try_from(text.into_owned()) {
         assert_eq!(Location::try_from(location.to_string()), Ok(location));
     }
@@ -137,12 +138,12 @@ fn destination_texts() -> Vec<Vec<u8>> {
     ["s3://bucket/a/b", "/var/backups", &name, credentials].map(Vec::from).into()
 }
 
-/// A JSON or form body, and the coercion of its fields.
+/// Fuzzes JSON and form bodies, and the coercion of their fields.
 pub fn http_body(bytes: &[u8]) {
     if let Ok(Some(object)) = Object::parse(bytes, &Limits::DEFAULT) {
         let text = object.raw().text().to_owned();
         let again = Object::parse(text.as_bytes(), &Limits::DEFAULT);
-        assert!(matches!(&again, Ok(Some(second)) if second.len() == object.len()), "{text}: does not read back");
+        assert!(matches!(&again, Ok(Some(second)) if second.len() == object.len()), "{text}: does not round-trip");
         coerce(&Params::from_body(Some(object), Check::Handler));
     }
     if let Ok(params) = Params::from_form(bytes, Check::Existence) {
@@ -168,7 +169,7 @@ fn coerce(params: &Params<'_>) {
     }
 }
 
-/// A policy text, and decisions under it.
+/// Fuzzes policy parsing and ACL decisions.
 pub fn hcl(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(policy) = keyward_policy::text::PasswordPolicy::parse(text) {
@@ -186,7 +187,7 @@ pub fn hcl(bytes: &[u8]) {
     }
 }
 
-/// A batch of commands as the log holds it.
+/// Fuzzes the decoding of command batches from the log.
 pub fn commands(bytes: &[u8]) {
     if let Ok(batch) = command::decode_batch(bytes) {
         let again = command::decode_batch(&command::encode_batch(&batch));
@@ -194,25 +195,25 @@ pub fn commands(bytes: &[u8]) {
     }
 }
 
-/// A record of the log's file.
+/// Fuzzes the decoding of log records.
 pub fn log_record(bytes: &[u8]) {
     keyward_raft::log::record::decode_rubbish(bytes);
 }
 
-/// Sealed rows, versions and the keyring itself.
+/// Fuzzes the opening of sealed rows, versions and keyrings.
 #[expect(clippy::disallowed_methods, reason = "this fuzzes the envelope")]
 pub fn envelope(bytes: &[u8]) {
     let Ground { root, ring } = ground();
     let row = Row { key: b"key".to_vec(), rev: 1, group: Vec::new(), due: None, head: None, body: bytes.to_vec() };
-    assert!(ring.open_row(Table::Tokens, &row).is_err(), "a row opens in a place it was not sealed for");
+    assert!(ring.open_row(Table::Tokens, &row).is_err(), "a row opened under the wrong table");
     let (wrapped, payload) = bytes.split_at(bytes.len().min(usize::from(bytes.first().copied().unwrap_or(0))));
-    assert!(ring.open_version(Id([9; 16]), 7, wrapped, payload).is_err(), "a version opens in a foreign place");
+    assert!(ring.open_version(Id([9; 16]), 7, wrapped, payload).is_err(), "a version opened under the wrong secret");
     assert!(Keyring::open_from(root, Id([3; 16]), bytes).is_err(), "a keyring opens in a foreign domain");
     keyward_crypto::keyring::row_epoch(bytes);
     keyward_crypto::keyring::wrap_epoch(bytes);
 }
 
-/// A document of rules in either language, and what its rules say.
+/// Fuzzes the compilation and evaluation of JSON and Cedar rule documents.
 pub fn rules(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let scheme_of = |name: &str| (name == "secret").then(|| "keyward+kv2".to_owned());
@@ -241,7 +242,7 @@ pub fn rules(bytes: &[u8]) {
     }
 }
 
-/// A secret URI in each of its forms, and the resource name made of it.
+/// Fuzzes secret URIs in each form, and their resource names.
 pub fn secret_uri(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     for form in [Form::Secret, Form::Prefix, Form::Pattern] {
@@ -249,9 +250,9 @@ pub fn secret_uri(bytes: &[u8]) {
             let Ok(uri) = parse(text, form) else { continue };
             let canonical = uri.to_string();
             assert!(canonical.len() <= URI_BYTES_MAX && canonical.bytes().all(|b| b.is_ascii_graphic()), "{canonical}");
-            assert_eq!(SecretUri::parse(&canonical, form).as_ref(), Ok(&uri), "{canonical}: does not read back");
+            assert_eq!(SecretUri::parse(&canonical, form).as_ref(), Ok(&uri), "{canonical}: does not round-trip");
             if let Ok(arn) = uri.to_arn("acme") {
-                assert_eq!(SecretUri::from_arn(&arn), Ok(("acme", uri)), "{arn}: does not read back");
+                assert_eq!(SecretUri::from_arn(&arn), Ok(("acme", uri)), "{arn}: does not round-trip");
             }
         }
     }
@@ -263,18 +264,18 @@ pub fn secret_uri(bytes: &[u8]) {
     }
 }
 
-/// The value of a `DPoP` field, and an address in it.
+/// Fuzzes `DPoP` header values and URL parsing.
 pub fn dpop(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let url = Url::parse(&text).or_else(|| Url::parse(PROVEN)).expect("a good address");
-    assert_eq!(Url::parse(&url.to_string()).as_ref(), Some(&url), "{url}: does not read back");
+    assert_eq!(Url::parse(&url.to_string()).as_ref(), Some(&url), "{url}: does not round-trip");
     let expected = Expected { method: "GET", url: &url, token: "t", jkt: None };
     if keyward_dpop::verify(bytes, &expected, Timestamp(0)).is_ok() {
-        assert!(proofs().iter().any(|proof| proof == bytes), "{text}: nobody signed this");
+        assert!(proofs().iter().any(|proof| proof == bytes), "{text}: a forged proof was accepted");
     }
 }
 
-/// A JWT, a JWK set, or PEM keys.
+/// Fuzzes the parsers for JWTs, JWK sets and PEM keys.
 pub fn jwt(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes).into_owned();
     drop(serde_json::from_slice(bytes).map(|document| KeySet::from_jwks(&document)));
@@ -282,13 +283,13 @@ pub fn jwt(bytes: &[u8]) {
     let Ok(token) = Jwt::parse(&text) else { return };
     drop(token.unverified_claims().map(|claims| claims.check_times(Timestamp(0), Leeway::default())));
     let keys = KeySet::from_pem(&[ISSUER_KEY.to_owned()]).expect("a good key");
-    assert!(keys.verify(&token).is_err(), "{text}: the issuer signed nothing");
+    assert!(keys.verify(&token).is_err(), "{text}: a forged token was accepted");
 }
 
 const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEH1uKlLwvabnQPPd9ofmnB2aqO7HO\n\
                           IlepBuAK29gctoKXDaTmUcN8q037F/f51VE3K0Gmj3pyvpRtO9ZfVkvX6A==\n-----END PUBLIC KEY-----\n";
 
-/// Proofs of a key are JWTs, too.
+/// `DPoP` proofs are JWTs too, so they are part of this corpus.
 fn jwts() -> Vec<Vec<u8>> {
     let (n, x) = ("_".repeat(344), "A".repeat(43));
     let set = serde_json::json!({"keys": [{"kty": "RSA", "n": n, "e": "AQAB"}, {"kty": "EC", "crv": "P-256", "x": x, "y": x}]});
@@ -412,7 +413,7 @@ fn uris() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// A YAML file with secrets: whatever is listed is there, and has texts.
+/// Fuzzes YAML secret files: every listed secret must exist and be a valid object.
 pub fn yaml(bytes: &[u8]) {
     let Ok(tree) = Tree::parse(bytes) else { return };
     let mut folders = vec![String::new()];
@@ -426,7 +427,7 @@ pub fn yaml(bytes: &[u8]) {
                 continue;
             }
             let entries = tree.entries(&path).map(|entries| Object::parse(entries.expose(), &Limits::DEFAULT));
-            assert!(matches!(entries, Some(Ok(Some(_)))), "what is listed is no secret");
+            assert!(matches!(entries, Some(Ok(Some(_)))), "a listed path is not a secret");
         }
     }
 }

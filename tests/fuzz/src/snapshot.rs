@@ -1,4 +1,4 @@
-//! The fuzz targets for snapshots of Vault, and for the long form of its tokens.
+//! Fuzz targets for Vault snapshots and the long form of Vault tokens.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -12,7 +12,8 @@ use keyward_tests::hashicorp::forged::{Forged, field, file_of};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
-/// Any bytes as a snapshot file and as its `state.bin`; and after the first, which picks the entry, as a decrypted value.
+/// Fuzzes the snapshot reader: the input as a snapshot file, as its `state.bin`, and as the plaintext of an entry that
+/// the first byte selects.
 pub fn vault_snapshot(bytes: &[u8]) {
     let mut forged = whole();
     if let Some((pick, value)) = bytes.split_first() {
@@ -29,7 +30,7 @@ pub fn vault_snapshot(bytes: &[u8]) {
     keyward_snapshot::check_key(&String::from_utf8_lossy(bytes));
 }
 
-/// Any bytes as the message in a long token.
+/// Fuzzes the protobuf message inside a long token.
 pub fn long_token(bytes: &[u8]) {
     if let Some(long) = Long::read(&format!("hvs.{}", URL_SAFE_NO_PAD.encode(bytes))) {
         assert!(long.stored().is_some_and(|stored| stored.len() < bytes.len()));
@@ -48,7 +49,7 @@ pub(super) fn corpus() -> Vec<Vec<u8>> {
     values.chain([small.file(), small.state()]).collect()
 }
 
-/// Asks for everything, and tells how many items were errors.
+/// Reads everything in the snapshot and returns the number of errors.
 fn read_all(snapshot: &Snapshot) -> usize {
     fn errors<T, E>(items: impl IntoIterator<Item = Result<T, E>>) -> usize {
         items.into_iter().filter(Result::is_err).count()

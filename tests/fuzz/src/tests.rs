@@ -1,4 +1,4 @@
-//! Each fuzz target for about a second: its corpus as it is, then mutations of it that a printed seed repeats.
+//! Runs each fuzz target for about a second: first its corpus, then mutations that the printed seed reproduces.
 
 use std::time::{Duration, Instant};
 
@@ -6,9 +6,9 @@ use keyward_tests::suite::Chance;
 
 use crate::TARGETS;
 
-/// How long each target runs; `KEYWARD_FUZZ_S` says otherwise.
+/// How long each target runs, unless `KEYWARD_FUZZ_S` is set.
 const SECONDS: u64 = 1;
-/// An input longer than this is cut: time is for many inputs, not for long ones.
+/// Longer inputs are truncated, so that more inputs fit into the time.
 const BYTES_MAX: usize = 4096;
 /// One input may take this long in an unoptimised build on a busy machine.
 const INPUT_MAX: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ fn targets_survive_a_second_each() {
     }
 }
 
-/// One to eight changes of an input of the corpus.
+/// Returns a corpus input with one to eight mutations.
 fn mutated(corpus: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
     let pick = |chance: &mut Chance, length: usize| chance.below(length.max(1) as u64) as usize;
     let mut input = corpus[pick(chance, corpus.len())].clone();

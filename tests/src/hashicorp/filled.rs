@@ -10,43 +10,44 @@ use super::Vault;
 use crate::client::Client;
 use crate::suite;
 
-/// The text of the policy `app`, which all tokens and log-ins have.
+/// The text of the policy `app`, which all tokens and logins have.
 pub const POLICY: &str =
     "path \"secret/data/app/*\" { capabilities = [\"read\"] }\npath \"old/*\" { capabilities = [\"read\"] }\n";
 /// The password of `ann` at `auth/people/`, and of `bob` at `auth/guarded/`, where a second factor is needed.
 pub const PASSWORD: &str = "Ann's pass phrase";
 
-/// What the clients of a filled Vault hold. Tokens are in the long form.
+/// The credentials issued while filling a Vault. Tokens are in the long form.
 pub struct Filled {
-    /// A child of the root token, for ten hours and at most twenty, with `team=app`, two entries in its cubbyhole, bound to loopback.
+    /// A child of the root token with a TTL of 10 h (at most 20 h), `team=app` and two cubbyhole entries, bound to
+    /// loopback.
     pub token: String,
-    /// A child of that.
+    /// A child of `token`.
     pub child: String,
     /// An orphan with two of three uses left.
     pub counted: String,
-    /// Of the token role `nightly`, with a period of two hours; renewed once.
+    /// A token of the role `nightly`, with a period of two hours; renewed once.
     pub periodic: String,
-    /// Revoked.
+    /// A revoked token.
     pub revoked: String,
     /// A batch token.
     pub batch: String,
-    /// Stands for a wrapped answer.
+    /// A response-wrapping token.
     pub wrapping: String,
-    /// Of the role `web` at `auth/approle/`.
+    /// The role ID of `web` at `auth/approle/`.
     pub role_id: String,
-    /// Of that role, with four of five uses left.
+    /// A secret ID of that role, with four of five uses left.
     pub secret_id: String,
-    /// From a log-in with these two.
+    /// The token from a login with `role_id` and `secret_id`.
     pub approle_token: String,
-    /// From a log-in of `ann`, whose entity `ann` is in the group `team`, which is in `company`.
+    /// The token from a login of `ann`, whose entity `ann` is in the group `team`, a member of `company`.
     pub user_token: String,
-    /// Logs in to the role `ci` at `auth/jwt/`, and so into the external group `builders`.
+    /// A JWT for the role `ci` at `auth/jwt/`, which maps to the external group `builders`.
     pub jwt: String,
-    /// From a log-in with that.
+    /// The token from a login with `jwt`.
     pub jwt_token: String,
-    /// Logs in to `web` at `auth/cert/`.
+    /// A certificate for the role `web` at `auth/cert/`.
     pub certificate: Certificate,
-    /// Would do so too, but is on the list `revoked`.
+    /// A certificate for the same role that is on the CRL `revoked`.
     pub revoked_certificate: Certificate,
     /// The lease of the account `deploy`, made by the engine at `ssh/`.
     pub lease_id: String,
@@ -60,7 +61,7 @@ pub struct Certificate {
     pub key: String,
 }
 
-/// Fills it. Nothing that it configures makes Vault connect anywhere.
+/// Fills `vault`. Nothing that it configures makes Vault connect anywhere.
 ///
 /// | mount | content |
 /// |---|---|
@@ -135,7 +136,7 @@ impl Root {
         text(&self.post(path, body)["auth"]["client_token"])
     }
 
-    /// Mounts a log-in method, and gives its accessor.
+    /// Enables an auth method and returns its accessor.
     fn enable(&mut self, path: &str, mount: Value) -> String {
         self.post(&format!("sys/auth/{path}"), mount);
         text(&self.0.get(&format!("sys/auth/{path}")).expect(200).json()["data"]["accessor"])
@@ -219,7 +220,7 @@ impl Root {
             .into()
     }
 
-    /// `host` is asked at a log-in only.
+    /// Vault contacts `host` only during a login.
     fn kubernetes(&mut self, host: &str, certificate: &str) {
         self.enable("kubernetes", json!({ "type": "kubernetes" }));
         let config = json!({
@@ -323,5 +324,5 @@ impl Root {
 }
 
 fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_else(|| panic!("no text: {value}")).to_owned()
+    value.as_str().unwrap_or_else(|| panic!("not a string: {value}")).to_owned()
 }

@@ -1,4 +1,5 @@
-//! Snapshots that no Vault here can write: those of OpenBao, Vault Enterprise and early releases, and broken ones.
+//! Builds snapshots that the installed Vault cannot produce: those of OpenBao, Vault Enterprise and early releases, and
+//! corrupt ones.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,12 +17,14 @@ use crate::archive;
 /// The unseal key, the root key, and the key of the one term.
 const KEY: [u8; 32] = [7; 32];
 
-/// Stored values by path. As in OpenBao each mount is an entry; as in early Vaults the one unseal key is the root key.
+/// Stored values by path. As in OpenBao, each mount is its own entry; as in early Vault, the single unseal key is the
+/// root key.
 #[derive(Clone)]
 pub struct Forged(pub BTreeMap<String, Vec<u8>>);
 
 impl Forged {
-    /// With mounts of these types. Each has its type for its path and its uuid, but `kv2`, whose folder is `logical/kv2/in/`.
+    /// Creates a snapshot with mounts of these types. The type is also the mount's path and UUID; `kv2` stores its data
+    /// under `logical/kv2/in/`.
     pub fn new(engines: &[&str], methods: &[&str]) -> Self {
         let config = json!({ "type": "shamir", "secret_shares": 1, "secret_threshold": 1 });
         let mut forged = Self([("core/seal-config".to_owned(), config.to_string().into_bytes())].into());
@@ -51,12 +54,12 @@ impl Forged {
         self.0.insert(path.to_owned(), [&[0, 0, 0, 1, 2], &nonce[..], &text, &tag[..]].concat());
     }
 
-    /// The same for JSON.
+    /// Stores a JSON value, encrypted.
     pub fn json(&mut self, path: &str, value: &Value) {
         self.put(path, value.to_string().as_bytes());
     }
 
-    /// `state.bin`.
+    /// Returns the contents of `state.bin`.
     pub fn state(&self) -> Vec<u8> {
         // An entry is a field without its first byte.
         self.0
@@ -70,22 +73,22 @@ impl Forged {
         file_of(self.state())
     }
 
-    /// Reads and unseals it.
+    /// Reads and unseals the snapshot.
     ///
     /// # Errors
-    /// The reader's.
+    /// Any error of the snapshot reader.
     pub fn open(&self) -> Result<Snapshot, Error> {
         Sealed::read(&self.file()[..], Path::new("forged"))?.unseal(&[Secret::new(Self::key())])
     }
 }
 
-/// A snapshot file around any `state.bin`, whose checksums fit.
+/// Wraps any `state.bin` in a snapshot file with valid checksums.
 pub fn file_of(state: Vec<u8>) -> Vec<u8> {
     let members = [("meta.json", br#"{"Index":1}"#.to_vec()), ("state.bin", state), ("SHA256SUMS", Vec::new())];
     archive::pack(&members.map(|(name, content)| (name.to_owned(), content)))
 }
 
-/// A field of a protocol buffer with bytes, a text or a message. Its number is below 16.
+/// Encodes a length-delimited protobuf field. `number` must be below 16.
 pub fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let (mut bytes, mut length) = (vec![number << 3 | 2], content.len());
     while length >= 0x80 {

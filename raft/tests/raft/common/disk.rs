@@ -1,4 +1,4 @@
-//! A disk that can be slow, or hang.
+//! A test disk that can be slowed down or blocked.
 
 use std::io;
 use std::path::Path;
@@ -7,31 +7,31 @@ use std::time::Duration;
 
 use keyward_raft::fs::{File, Fs, Open, OsFs};
 
-/// The operating system's files, behind a gate. Clones are the same disk.
+/// The OS file system with blockable writes. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Disk(Arc<(Mutex<Gate>, Condvar)>);
 
 #[derive(Default)]
 struct Gate {
     held: bool,
-    /// Only what is appended.
+    /// Blocks appends only.
     held_appends: bool,
     waiting: usize,
     delay: Duration,
 }
 
 impl Disk {
-    /// From now on nothing is written until [`Disk::release`].
+    /// Blocks all writes until [`Disk::release`].
     pub fn hold(&self) {
         self.0.0.lock().unwrap().held = true;
     }
 
-    /// From now on nothing is appended until [`Disk::release`]: entries wait, votes do not.
+    /// Blocks appends until [`Disk::release`]: log entries wait, votes do not.
     pub fn hold_appends(&self) {
         self.0.0.lock().unwrap().held_appends = true;
     }
 
-    /// What was held up goes on.
+    /// Unblocks all writes.
     pub fn release(&self) {
         let mut gate = self.0.0.lock().unwrap();
         (gate.held, gate.held_appends) = (false, false);
@@ -39,17 +39,17 @@ impl Disk {
         self.0.1.notify_all();
     }
 
-    /// From now on each append takes so much longer.
+    /// Adds `delay` to each append.
     pub fn slow_down(&self, delay: Duration) {
         self.0.0.lock().unwrap().delay = delay;
     }
 
-    /// Whether something waits to be written.
+    /// Whether a write is waiting.
     pub fn is_waited_for(&self) -> bool {
         self.0.0.lock().unwrap().waiting > 0
     }
 
-    /// Waits as long as something is held up that `is_append`, and as much longer as that takes.
+    /// Waits while this kind of write is blocked, then for the append delay if `is_append`.
     fn pass(&self, is_append: bool) {
         let (gate, changed) = &*self.0;
         let mut gate = gate.lock().unwrap();

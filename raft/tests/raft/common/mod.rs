@@ -1,4 +1,4 @@
-//! What the tests and the bench of this crate share: a leader that decides commands, and an observer that remembers.
+//! Helpers shared by this crate's tests and benchmark: a command generator and a recording observer.
 
 #![allow(dead_code, unreachable_pub, reason = "the tests and the benchmark each use a part")]
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
@@ -14,7 +14,7 @@ use keyward_model::{Change, Command, Id, ManualClock, Outcome, Row, SeededEntrop
 use keyward_raft::{Fresh, Observer, Options, Timing, fs::OsFs, log};
 use keyward_storage::{Position, Reader, Store, row_digest};
 
-/// Small segments, so that they roll.
+/// Node options with small segments, so that the log rolls over.
 pub fn options(dir: &Path) -> Options {
     Options {
         dir: dir.join("log"),
@@ -31,7 +31,7 @@ pub fn options(dir: &Path) -> Options {
     }
 }
 
-/// Decides commands as the server does: each names the state before it. Row number `n` is made by command `n`.
+/// Generates commands as the server does: each carries the preceding state sum. Command `n` inserts row `n`.
 #[derive(Default)]
 pub struct Leader {
     made: u64,
@@ -39,17 +39,17 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Commands decided and not taken back.
+    /// Returns the number of commands generated.
     pub fn made(&self) -> u64 {
         self.made
     }
 
-    /// Goes on from a state with `made` rows.
+    /// Resumes from a state with `made` rows.
     pub fn resume(&mut self, made: u64, sum: StateSum) {
         (self.made, self.sum) = (made, sum);
     }
 
-    /// The next command, not counted.
+    /// Returns the next command without advancing.
     pub fn peek(&self) -> Command {
         Command {
             request: Id([1; 16]),
@@ -61,7 +61,7 @@ impl Leader {
         }
     }
 
-    /// The next command.
+    /// Returns the next command and advances.
     pub fn add(&mut self) -> Command {
         let command = self.peek();
         self.sum = self.sum.plus(row_digest(Table::Secrets, &row(self.made)));
@@ -76,7 +76,7 @@ fn row(number: u64) -> Row {
     Row { key, rev: 1, group: Vec::new(), due: None, head: None, body: vec![5; 300] }
 }
 
-/// How many rows there are; they must be the first ones.
+/// Returns the row count, asserting that the rows are numbered from 0 without gaps.
 pub fn rows(reader: &Reader) -> u64 {
     let count = reader.count(Table::Secrets).unwrap();
     for number in 0..count {
@@ -86,7 +86,7 @@ pub fn rows(reader: &Reader) -> u64 {
     count
 }
 
-/// Changes a state behind everyone's back, such that it is whole in itself.
+/// Modifies a database outside Raft, leaving it internally consistent.
 pub fn forge(folder: &Path) {
     let store = Store::open(folder, &keyward_storage::Options::default()).unwrap();
     let sum = store.reader().unwrap().meta().unwrap().sum;
@@ -99,7 +99,7 @@ pub fn forge(folder: &Path) {
     connection.execute("UPDATE applied SET sum = ?1", [sum.to_bytes()]).unwrap();
 }
 
-/// Remembers what it was told.
+/// An observer that records applied entries.
 #[derive(Default)]
 pub struct Seen(Mutex<Vec<(Position, Vec<Outcome>)>>);
 
@@ -108,7 +108,7 @@ impl Seen {
         Arc::default()
     }
 
-    /// Positions came in order, each once; gives the number of commands.
+    /// Asserts that positions strictly increase, and returns the number of commands.
     pub fn check(&self) -> usize {
         let seen = self.0.lock().unwrap();
         assert!(seen.is_sorted_by(|(a, _), (b, _)| a.index < b.index));

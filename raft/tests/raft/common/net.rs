@@ -1,4 +1,4 @@
-//! A cluster in one process: nodes on a network that can be cut.
+//! An in-process cluster on a simulated network that can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use super::disk::Disk;
 use super::{Leader, rows};
 
-/// Bytes that may still go, and whether it is refused to go on after that.
+/// The bytes left before a connection breaks, and whether reconnects are then refused.
 struct Fuse {
     left: u64,
     refuses: bool,
@@ -32,13 +32,13 @@ struct Fuse {
 pub struct Net {
     nodes: Mutex<BTreeMap<u64, Weak<Node>>>,
     cut: Mutex<BTreeSet<(u64, u64)>>,
-    /// Between whom connections are reset, and refused.
+    /// Node pairs whose connections are reset and refused.
     refused: Mutex<BTreeSet<(u64, u64)>>,
-    /// Raised with every cut: a cable of before is dead for good.
+    /// Incremented on every cut; connections opened earlier stay dead.
     cuts: Mutex<BTreeMap<(u64, u64), u64>>,
-    /// Bytes that may still go from one node to another before that way is cut by itself.
+    /// Bytes left in each direction before the connection breaks.
     fuse: Mutex<BTreeMap<(u64, u64), Fuse>>,
-    /// How much may go at once from one node to another; more than that stays where it is.
+    /// The largest write allowed in each direction; larger writes block.
     narrow: Mutex<BTreeMap<(u64, u64), usize>>,
     /// Addresses of nodes that moved.
     moved: Mutex<BTreeMap<u64, String>>,
@@ -55,7 +55,7 @@ impl Net {
         self.cuts.lock().unwrap().get(&(a.min(b), a.max(b))).copied().unwrap_or(0)
     }
 
-    /// Nothing goes through between `a` and `b` any more, and neither is told.
+    /// Silently drops all traffic between `a` and `b`.
     pub fn cut(&self, a: u64, b: u64) {
         self.cut.lock().unwrap().insert((a.min(b), a.max(b)));
         *self.cuts.lock().unwrap().entry((a.min(b), a.max(b))).or_default() += 1;
@@ -67,7 +67,7 @@ impl Net {
         self.refused.lock().unwrap().remove(&(a.min(b), a.max(b)));
     }
 
-    /// Connections between `a` and `b` break, and new ones are refused, as if the other one were gone.
+    /// Resets connections between `a` and `b` and refuses new ones, as if the peer had exited.
     pub fn refuse(&self, a: u64, b: u64) {
         self.refused.lock().unwrap().insert((a.min(b), a.max(b)));
     }
@@ -76,32 +76,32 @@ impl Net {
         self.refused.lock().unwrap().contains(&(a.min(b), a.max(b)))
     }
 
-    /// Where `node` is.
+    /// Returns the address of `node`.
     fn address(&self, node: u64) -> String {
         self.moved.lock().unwrap().get(&node).cloned().unwrap_or_else(|| format!("node-{node}"))
     }
 
-    /// From now on `node` is at `address`.
+    /// Moves `node` to `address`.
     pub fn rename(&self, node: u64, address: &str) {
         self.moved.lock().unwrap().insert(node, address.to_owned());
     }
 
-    /// Breaks what there is between `from` and `to` after so many more bytes; it can be made again.
+    /// Breaks the connection from `from` to `to` after `bytes` more bytes. Reconnecting is allowed.
     pub fn fuse(&self, from: u64, to: u64, bytes: u64) {
         self.fuse.lock().unwrap().insert((from, to), Fuse { left: bytes, refuses: false });
     }
 
-    /// As [`Net::refuse`], after so many more bytes from `from` to `to`.
+    /// Like [`Net::refuse`], after `bytes` more bytes from `from` to `to`.
     pub fn refuse_after(&self, from: u64, to: u64, bytes: u64) {
         self.fuse.lock().unwrap().insert((from, to), Fuse { left: bytes, refuses: true });
     }
 
-    /// From now on nothing goes from `from` to `to` that has more than `bytes` at once: heartbeats, and not what a log lacks.
+    /// Blocks writes larger than `bytes` from `from` to `to`, so heartbeats pass but catch-up batches do not.
     pub fn narrow(&self, from: u64, to: u64, bytes: usize) {
         self.narrow.lock().unwrap().insert((from, to), bytes);
     }
 
-    /// Everything goes from `from` to `to` again, on new connections.
+    /// Removes the write size limit from `from` to `to`, for new connections.
     pub fn widen(&self, from: u64, to: u64) {
         self.narrow.lock().unwrap().remove(&(from, to));
     }
@@ -125,7 +125,7 @@ impl Net {
     }
 }
 
-/// Dials from one node.
+/// The dialer of one node.
 struct From(u64, Arc<Net>);
 
 impl Dialer for From {
@@ -199,23 +199,23 @@ impl AsyncWrite for Cable {
     }
 }
 
-/// Counts what it is told.
+/// An observer that counts notifications and can inject faults.
 #[derive(Default)]
 pub struct Told {
     pub replaced: AtomicUsize,
-    /// The last entry that it was told of.
+    /// The index of the last applied entry.
     pub applied: AtomicU64,
-    /// How many milliseconds it takes to hear of an entry.
+    /// The delay per applied entry, in milliseconds.
     pub slow_ms: AtomicU64,
-    /// It lets nothing be purged.
+    /// Whether to block log purging.
     pub keeps: AtomicBool,
-    /// It has no room for what comes of more entries.
+    /// Whether to report no space for more entries.
     pub full: AtomicBool,
     pub failures: Mutex<Vec<String>>,
 }
 
 impl Observer for Told {
-    #[allow(clippy::disallowed_methods, reason = "stands for an observer that has much to do")]
+    #[allow(clippy::disallowed_methods, reason = "simulates a slow observer")]
     fn applied(&self, position: Position, _commands: &[(Command, Outcome)]) {
         std::thread::sleep(Duration::from_millis(self.slow_ms.load(Ordering::SeqCst)));
         self.applied.store(position.index, Ordering::SeqCst);
@@ -238,27 +238,27 @@ impl Observer for Told {
     }
 }
 
-/// A node that runs.
+/// A running node.
 pub struct Running {
     pub node: Arc<Node>,
     pub store: Store,
-    /// What its log is on.
+    /// The disk that holds the log.
     pub disk: Disk,
     pub told: Arc<Told>,
 }
 
-/// Nodes and their folders.
+/// The nodes and their data directories.
 pub struct Cluster {
     pub net: Arc<Net>,
     pub running: BTreeMap<u64, Running>,
     folders: BTreeMap<u64, TempDir>,
     pub log_bytes_max: u64,
-    /// By which the logs of all grow old.
+    /// The shared clock that determines the age of log segments.
     pub clock: Arc<ManualClock>,
     founder: u64,
 }
 
-/// After so long a segment of the log is old.
+/// The maximum age of a log segment.
 pub const AGE_MAX: Duration = Duration::from_millis(2400);
 
 pub const TIMING: Timing = Timing { heartbeat_ms: 50, election_min_ms: 300, election_max_ms: 600 };
@@ -303,13 +303,13 @@ impl Cluster {
         self.start_told(id, Told::default());
     }
 
-    /// Starts `id` with an observer of the caller's own.
+    /// Starts `id` with the given observer.
     pub fn start_told(&mut self, id: u64, told: Told) {
         self.begin(id, told);
         self.node(id).campaign(Candidacy::Willing);
     }
 
-    /// Starts `id`, and does not say that it may lead.
+    /// Starts `id` without allowing it to campaign.
     pub fn begin(&mut self, id: u64, told: Told) {
         let (folder, disk) = (self.folder(id), Disk::default());
         let options = Options {
@@ -363,7 +363,7 @@ impl Cluster {
         self.running.keys().filter(|other| **other != id).for_each(|other| self.net.heal(id, *other));
     }
 
-    /// The one that leads most of the nodes that run.
+    /// Returns the leader that a majority follows, if any.
     pub fn leads(&self) -> Option<u64> {
         let views: Vec<Leadership> = self.running.values().map(|running| *running.node.leadership().borrow()).collect();
         let leaders = self.running.iter().filter(|(_, running)| running.node.leads());
@@ -380,7 +380,7 @@ impl Cluster {
         eventually("a leader", || self.leads()).await
     }
 
-    /// Writes one row through whoever leads, and gives its number once it is acknowledged.
+    /// Writes one row through the current leader and returns its number once acknowledged.
     pub async fn write(&self) -> u64 {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -406,7 +406,7 @@ impl Cluster {
         }
     }
 
-    /// What decides the next rows, on a leader that stays.
+    /// Returns the leader and a generator for the next rows. Leadership must not change meanwhile.
     pub async fn decider(&self) -> (Arc<Node>, Leader) {
         let leader = self.leader().await;
         let reader = self.store(leader).reader().unwrap();
@@ -415,7 +415,7 @@ impl Cluster {
         (self.node(leader), decider)
     }
 
-    /// Writes `count` rows, each when the one before is acknowledged, through a leader that stays.
+    /// Writes `count` rows, waiting for each acknowledgement. Leadership must not change meanwhile.
     pub async fn write_one_by_one(&self, count: usize) {
         let (node, mut decider) = self.decider().await;
         for _ in 0..count {
@@ -423,7 +423,7 @@ impl Cluster {
         }
     }
 
-    /// Writes `count` rows as fast as a leader that stays can.
+    /// Writes `count` rows, pipelined. Leadership must not change meanwhile.
     pub async fn fill(&self, count: usize) {
         let (node, mut decider) = self.decider().await;
         let waiting: Vec<_> = (0..count).map(|_| node.enqueue(decider.add()).unwrap()).collect();
@@ -432,7 +432,7 @@ impl Cluster {
         }
     }
 
-    /// Every node that runs has all rows up to number `last`, and nothing else than the others.
+    /// Waits until every running node has all rows up to `last`, and asserts that none has diverged.
     pub async fn agree(&self, last: u64) {
         for (id, running) in &self.running {
             let reader = running.store.reader().unwrap();
@@ -445,7 +445,7 @@ impl Cluster {
         }
     }
 
-    /// Greets `node` on a connection of `peer`, and gives the first byte of the answer.
+    /// Sends a handshake to `node` on a connection from `peer`, and returns the first byte of the response body.
     pub async fn greet(&self, node: u64, peer: u64, (from, to, since): (u64, u64, u64)) -> Option<u8> {
         let (mut near, far) = duplex(4096);
         self.node(node).accept(peer, Box::new(far));
@@ -457,7 +457,7 @@ impl Cluster {
         near.write_all(&body).await.unwrap();
         let mut answer = [0; 16];
         near.read_exact(&mut answer).await.ok()?;
-        assert_eq!(answer[4], 0x81, "an answer to the greeting");
+        assert_eq!(answer[4], 0x81, "expected a handshake response");
         Some(answer[13])
     }
 
@@ -467,7 +467,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    // A node does not end before its disk goes on: a test that fails would not either.
+    // A node cannot stop while its disk is blocked, so a failing test would hang.
     fn drop(&mut self) {
         self.running.values().for_each(|running| running.disk.release());
     }
@@ -475,14 +475,14 @@ impl Drop for Cluster {
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Waits until there is something.
+/// Polls until the closure returns `Some`; panics on timeout.
 pub async fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let until = Instant::now() + PATIENCE;
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(Instant::now() < until, "it did not come to that: {what}");
+        assert!(Instant::now() < until, "timed out waiting until: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

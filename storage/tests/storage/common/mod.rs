@@ -1,10 +1,10 @@
-//! What the suites share: a database in a folder that goes away, and commands that fit.
+//! Shared helpers: a temporary database and command builders.
 
 use keyward_model::{Change, Command, Id, Outcome, Row, StateSum, Table, Timestamp, VersionBlob};
 use keyward_storage::{Content, Entry, Options, Position, Store, StoreError, Writer};
 use tempfile::TempDir;
 
-/// A database in a folder that goes away with it.
+/// A database in a temporary directory that is deleted on drop.
 pub(crate) struct Database {
     pub(crate) folder: TempDir,
     pub(crate) store: Store,
@@ -28,7 +28,7 @@ impl Database {
         Self::open(self.close())
     }
 
-    /// Puts everything into the files and closes them.
+    /// Makes all changes durable and closes the database.
     pub(crate) fn close(self) -> TempDir {
         let Self { folder, store, writer } = self;
         store.make_durable().unwrap();
@@ -36,20 +36,20 @@ impl Database {
         folder
     }
 
-    /// As [`Self::change`], and puts it into the database.
+    /// Like [`Self::change`], then flushes the changes to SQLite.
     pub(crate) fn settle(&mut self, changes: Vec<Change>) -> Outcome {
         let outcome = self.change(changes);
         self.store.settle().unwrap();
         outcome
     }
 
-    /// Applies `changes` as one command that was decided on the state as it is.
+    /// Applies `changes` as one command based on the current state.
     pub(crate) fn change(&mut self, changes: Vec<Change>) -> Outcome {
         let command = command(self.writer.sum(), changes);
         self.commands(&[command])[0]
     }
 
-    /// As [`Self::change`], on a database that may be damaged.
+    /// Like [`Self::change`], for a database that may be corrupt.
     pub(crate) fn try_change(&mut self, changes: Vec<Change>) -> Result<(), StoreError> {
         let command = command(self.writer.sum(), changes);
         let position = next(self.writer.applied());
@@ -63,7 +63,7 @@ impl Database {
     }
 }
 
-/// The place in the log after `applied`.
+/// Returns the log position after `applied`.
 pub(crate) fn next(applied: Option<Position>) -> Position {
     Position { term: 1, leader: u64::MAX, index: applied.map_or(0, |at| at.index + 1) }
 }
