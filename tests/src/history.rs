@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_history_goes_to_a_file_and_back() {
+    fn history_round_trips_through_a_file() {
         let operation = |action, outcome| Operation { client: 1, key: 2, called: 3, returned: 4, action, outcome };
         let history = [
             operation(Action::Put { value: u64::MAX, cas: Some(0) }, Outcome::Answered(Answer::Written { version: 1 })),

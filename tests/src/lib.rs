@@ -11,8 +11,8 @@
 //!
 //! Errors are panics, which fail the test.
 
-#![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test that cannot go on fails")]
-#![expect(clippy::print_stderr, reason = "a failing test says what it saw")]
+#![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+#![expect(clippy::print_stderr, reason = "diagnostics for failing tests")]
 
 pub mod server;
 

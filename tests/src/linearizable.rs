@@ -1,19 +1,19 @@
-//! Whether a history is linearizable: is there one order of all operations, each between its call and its return,
-//! in which every answer is what a single copy of the data would have said?
+//! Linearizability checker: looks for one order of all operations, each between its call and its return, in which every
+//! response matches a single copy of the data.
 //!
-//! The search is that of Wing and Gong with the memory of Lowe, secret by secret (a history is linearizable if it is for
-//! each secret alone). It lifts operations out of a list of calls and returns one by one: any whose call stands before
-//! the first return may be next. What was tried from the same state with the same operations done is not tried again.
+//! The search is Wing and Gong's with Lowe's memoisation, run per secret (a history is linearizable if it is for each
+//! secret). It removes operations from a list of calls and returns one by one; any operation whose call precedes the
+//! first return may be next. A state with the same set of completed operations is never explored twice.
 //!
-//! Some observations keep the search short; none changes its verdict:
-//! - A number is given once and a value is of one write, so whoever saw a value in a version has told where that
-//!   write belongs, also if it was never answered ([`Owners`]). The state needs no values.
-//! - A read or a refusal that fits can be done at once: it never changes anything, so whatever order works without that
-//!   works with it. (A deletion that would change nothing now may have changed something later.)
-//! - An operation without an answer need not be done at all, and is not where it would change nothing.
-//! - Of several that do the same and tell the same, the one that must be done first may stand for any.
-//! - A step after which an answer can never come true is not taken: nothing is undeleted, and what is not current any
-//!   more comes back by a promotion only ([`Needs`]).
+//! These rules prune the search without changing its result:
+//! - Version numbers and values are unique, so a read that saw a value determines the version of that write, even if
+//!   the write got no response ([`Owners`]). The state therefore needs no values.
+//! - A matching read or rejection can be taken at once: it never changes the state, so it cannot invalidate an order.
+//!   (A deletion that has no effect now could have one later.)
+//! - An operation without a response is optional, and is skipped where it would have no effect.
+//! - Among operations with the same effect and response, only the one with the earliest deadline is tried.
+//! - A step that makes a pending response impossible is skipped: nothing is undeleted, and only a promotion makes an
+//!   old version current again ([`Needs`]).
 
 mod needs;
 
@@ -27,26 +27,26 @@ use crate::owners::Owners;
 use needs::Needs;
 use step::{Class, Effect, Number, State, Step};
 
-/// Steps of the search for one secret. Histories of a thousand operations take a few thousand.
+/// The limit on search steps per secret. Histories of a thousand operations take a few thousand.
 const STEPS_MAX: u64 = 5_000_000;
-/// Operations shown of a secret whose history fits no order.
+/// The limit on operations shown for a violation.
 const SHOWN_MAX: usize = 12;
 
-/// What the verdict is founded on.
+/// Statistics of a successful check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Effort {
-    /// Operations with an answer.
+    /// Operations with a response.
     pub answered: usize,
-    /// Writes without one.
+    /// Writes without a response.
     pub unknown: usize,
     /// Steps of the search.
     pub steps: u64,
 }
 
-/// Checks a history.
+/// Checks that a history is linearizable.
 ///
 /// # Errors
-/// The first secret whose operations fit no order, with what the longest order that does fit cannot go past.
+/// The first secret with no valid order, with the operations that block the longest valid prefix.
 pub fn check(history: &[Operation]) -> Result<Effort, Violation> {
     let mut sum = Effort::default();
     for operations in by_key(history).into_values() {
@@ -64,12 +64,12 @@ pub fn check(history: &[Operation]) -> Result<Effort, Violation> {
 /// Which steps are done, one bit each.
 type Done = Box<[u64]>;
 
-/// A state on the way, and how the search came to it.
+/// A node of the search tree.
 struct Node {
     state: State,
-    /// The steps that led here from the node before, in their order.
+    /// The steps from the parent node, in order.
     taken: Vec<usize>,
-    /// Steps that may be next, the one to be tried first last.
+    /// Candidate next steps, tried from the end.
     choices: Vec<(usize, State)>,
 }
 
@@ -81,10 +81,10 @@ struct Search<'a> {
     next: Vec<usize>,
     previous: Vec<usize>,
     done: Done,
-    /// Steps with an answer that are not done.
+    /// The number of steps with a response that are not done.
     open: usize,
     seen: HashSet<(Done, State)>,
-    /// Steps taken so far, also those taken back.
+    /// Steps taken so far, including those undone.
     taken: u64,
 }
 
@@ -95,7 +95,7 @@ impl<'a> Search<'a> {
         for (number, step) in steps.iter().enumerate() {
             moments.push((step.operation.called, false, number));
             if step.is_answered() {
-                // Calls before returns at the same moment: those overlap.
+                // At equal times, calls sort before returns, so the operations overlap.
                 moments.push((step.operation.returned, true, number));
             }
         }
@@ -125,12 +125,12 @@ impl<'a> Search<'a> {
     }
 
     fn run(&mut self) -> Result<(), Violation> {
-        // The least that was open, the state then, and which steps were done.
+        // The furthest point reached: the number of open steps, the state, and the completed steps.
         let mut furthest = (usize::MAX, State::default(), self.done.clone());
         let mut path = vec![self.node(State::default(), Vec::new())];
         while self.open > 0 {
             let Some(node) = path.last_mut() else {
-                return Err(self.misfit(&furthest, "no order of these operations explains their answers"));
+                return Err(self.misfit(&furthest, "no order of these operations explains their responses"));
             };
             if self.open < furthest.0 {
                 furthest = (self.open, node.state.clone(), self.done.clone());
@@ -142,7 +142,7 @@ impl<'a> Search<'a> {
                 continue;
             };
             if self.taken > STEPS_MAX {
-                return Err(self.misfit(&furthest, "undecided: the search was given up"));
+                return Err(self.misfit(&furthest, "undecided: the search reached its step limit"));
             }
             self.lift(step);
             if self.seen.insert((self.done.clone(), after.clone())) {
@@ -154,7 +154,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Does all that never changes anything and fits `state`, and finds what may be next.
+    /// Takes all read-only steps that match `state`, and collects the candidate next steps.
     fn node(&mut self, state: State, mut taken: Vec<usize>) -> Node {
         let (steps, end) = (self.steps, 2 * self.steps.len());
         let mut choices: Vec<(usize, State)> = Vec::new();
@@ -188,7 +188,7 @@ impl<'a> Search<'a> {
             entry = self.next[entry];
         }
         choices.retain(|(step, after)| self.needs.leaves_hope(*step, &state, after, &self.done));
-        // The one that was called first is tried first.
+        // Try the earliest call first.
         choices.reverse();
         Node { state, taken, choices }
     }
@@ -219,8 +219,8 @@ impl<'a> Search<'a> {
         [Some(step), returns].into_iter().flatten()
     }
 
-    /// What the longest order that fits cannot go past: the operations that could be next, the one that must be soonest,
-    /// and those that need what is current then.
+    /// Builds the violation for the longest valid prefix: the candidate next operations, the most urgent one, and those
+    /// that need the then current version.
     fn misfit(&self, (_, state, done): &(usize, State, Done), what: &str) -> Violation {
         let open = || self.steps.iter().enumerate().filter(|(number, _)| !is_done(done, *number)).map(|(_, step)| step);
         let first = open().filter(|step| step.is_answered()).min_by_key(|step| step.operation.returned);

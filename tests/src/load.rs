@@ -1,4 +1,4 @@
-//! Clients that work on a cluster while it is hurt, and write down what they did and what came of it.
+//! Concurrent clients that run against a cluster during fault injection and record a history.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -15,31 +15,30 @@ use crate::linearizable::{self, Effort};
 use crate::order;
 use crate::suite::{self, Chance};
 
-/// How long a client waits for an answer before it counts the outcome as unknown. A node without a leader answers
-/// after two seconds.
+/// The response timeout, after which the outcome counts as unknown. A node without a leader responds after two seconds.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a fault waits for the clients to get something done.
+/// The time limit for [`LoadHandle::progress`].
 const PROGRESS_MAX: Duration = Duration::from_secs(60);
-/// Numbers of the clients that look at everything when the load is over: above those of the load.
+/// The first client number of the final readers, above those of the load.
 const AUDITOR: u32 = 1000;
 
-/// Numbers of the clients that [`probe`].
+/// The first client number used by [`probe`].
 const PROBER: u32 = 500;
-/// Time for a question to leave this process.
+/// The time allowed for a request to leave this process.
 const ON_ITS_WAY: Duration = Duration::from_millis(50);
 
-/// What clients do.
+/// The parameters of a load.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// How many, each with one request at a time.
+    /// The number of clients, each with one request at a time.
     pub clients: u32,
-    /// Secrets that they share. Of the odd ones no version is ever promoted, so that their numbers only rise.
+    /// The number of shared secrets. Odd ones are never promoted, so their current version only increases.
     pub keys: u32,
-    /// Time between two requests of one client: the processors are for the nodes.
+    /// The pause between a client's requests, which leaves CPU time for the nodes.
     pub pause: Duration,
     /// The folder of the secrets: no two loads on one cluster may share it.
     pub folder: String,
-    /// Repeats the choices of a run.
+    /// The seed of the clients' random choices.
     pub seed: u64,
 }
 
@@ -56,7 +55,7 @@ impl Load {
     }
 }
 
-/// The nodes that clients may turn to; it can change while they work.
+/// The nodes that clients send requests to. The set can change during a run.
 #[derive(Clone)]
 pub struct Targets {
     root: String,
@@ -64,19 +63,19 @@ pub struct Targets {
 }
 
 impl Targets {
-    /// These nodes of a cluster.
+    /// Targets these nodes of a cluster.
     pub fn new(cluster: &Cluster, nodes: &[usize]) -> Self {
         let targets = Self::at(&cluster.root, Vec::new());
         targets.set(cluster, nodes);
         targets
     }
 
-    /// Servers at these addresses.
+    /// Targets the servers at these addresses.
     pub fn at(root: &str, addresses: Vec<String>) -> Self {
         Self { root: root.to_owned(), addresses: Arc::new(RwLock::new(addresses)) }
     }
 
-    /// From now on these. What was sent to others is still waited for.
+    /// Replaces the targets. Requests in flight to other nodes are still awaited.
     pub fn set(&self, cluster: &Cluster, nodes: &[usize]) {
         let chosen = nodes.iter().map(|node| cluster.nodes[*node].address.clone()).collect();
         *self.addresses.write().unwrap() = chosen;
@@ -88,30 +87,30 @@ impl Targets {
     }
 }
 
-/// A load under way, for whoever hurts the cluster meanwhile.
+/// A handle to a running load, for the code that injects faults.
 pub struct Watch {
     origin: Instant,
     succeeded: AtomicU64,
-    /// Values that were not given to clients of the load.
+    /// A counter for values written outside the load's clients.
     values: AtomicU64,
     over: AtomicBool,
 }
 
 impl Watch {
-    /// Now, on the clock of the history.
+    /// Returns the current time on the history's clock.
     pub fn now(&self) -> u64 {
         self.origin.elapsed().as_nanos() as u64
     }
 
-    /// Waits until the clients succeeded so many times more.
+    /// Waits until `more` further operations have succeeded.
     pub fn progress(&self, more: u64) {
         let goal = self.succeeded.load(Ordering::Relaxed) + more;
-        suite::wait_for("the clients get something done", PROGRESS_MAX, || {
+        suite::wait_for("the clients make progress", PROGRESS_MAX, || {
             (self.succeeded.load(Ordering::Relaxed) >= goal).then_some(())
         });
     }
 
-    /// A value that nobody else writes.
+    /// Returns a unique value to write.
     fn value(&self) -> u64 {
         (u64::from(PROBER) << 32) + self.values.fetch_add(1, Ordering::Relaxed)
     }
@@ -123,16 +122,16 @@ impl Watch {
     }
 }
 
-/// What came of a load.
+/// The result of a load.
 pub struct Run {
     /// Every operation.
     pub history: Vec<Operation>,
-    /// Why operations failed or are unknown, and how often.
+    /// Counts of failed and unknown operations, by cause.
     pub troubles: BTreeMap<String, u64>,
     load: Load,
 }
 
-/// Lets clients work on `targets` while `faults` runs, and ends with it.
+/// Runs clients against `targets` until `faults` returns.
 pub fn run<T>(targets: &Targets, load: &Load, faults: impl FnOnce(&Watch) -> T) -> (Run, T) {
     let watch = Watch {
         origin: Instant::now(),
@@ -147,7 +146,7 @@ pub fn run<T>(targets: &Targets, load: &Load, faults: impl FnOnce(&Watch) -> T) 
                 scope.spawn(move || worker.work())
             })
             .collect();
-        // Also when the faults panic: the clients must end, or the scope would wait for ever.
+        // Stop the clients even if `faults` panics, or the scope would wait forever.
         let over = Over(&watch.over);
         let result = faults(&watch);
         drop(over);
@@ -164,11 +163,11 @@ pub fn run<T>(targets: &Targets, load: &Load, faults: impl FnOnce(&Watch) -> T) 
     (run, result)
 }
 
-/// Asks one node for every secret of a load, and for a write of the quiet one that expects version `quiet` to be current,
-/// each over a connection of its own; runs `meanwhile` when the questions are on their way.
+/// Sends one node a read of every secret, and a write of the quiet secret that expects version `quiet`, each on its own
+/// connection. Runs `meanwhile` while the requests are in flight.
 ///
-/// The clients leave the quiet secret alone, so that it is plain what is current: whoever refuses the write, or writes
-/// over another version, did not know.
+/// The load never touches the quiet secret, so its current version is known: a node that rejects the write, or
+/// overwrites another version, had stale state.
 pub fn probe(
     cluster: &Cluster,
     node: usize,
@@ -202,7 +201,7 @@ pub fn probe(
     })
 }
 
-/// Writes the quiet secret through one node; with the number that it has now.
+/// Writes the quiet secret through one node, and returns the operation and the new version.
 pub fn write_quiet(cluster: &Cluster, node: usize, load: &Load, watch: &Watch) -> (Operation, u64) {
     let action = Action::Put { value: watch.value(), cas: None };
     let mut client = cluster.client(node).with_patience(PATIENCE);
@@ -227,18 +226,18 @@ impl Run {
         self.history.iter().filter(|operation| operation.succeeded()).count()
     }
 
-    /// Operations without an answer that tells something.
+    /// Returns the number of failed or unknown operations.
     pub fn troubled(&self) -> usize {
         self.history.iter().filter(|operation| operation.answer().is_none()).count()
     }
 
-    /// Writes that were answered within `from..to`.
+    /// Returns the number of writes that got a response within `from..to`.
     pub fn writes(&self, from: u64, to: u64) -> usize {
         let answered = |operation: &&Operation| operation.is_write() && operation.answer().is_some();
         self.history.iter().filter(answered).filter(|write| (from..to).contains(&write.returned)).count()
     }
 
-    /// The longest time within `from..to` during which no write was answered: how long a fault was felt.
+    /// Returns the longest interval within `from..to` in which no write got a response: the outage that a fault caused.
     pub fn longest_gap(&self, from: u64, to: u64) -> Duration {
         let writes = self.history.iter().filter(|operation| operation.is_write() && operation.answer().is_some());
         let mut moments: Vec<u64> = writes.map(|write| write.returned).filter(|at| (from..to).contains(at)).collect();
@@ -248,10 +247,10 @@ impl Run {
         Duration::from_nanos(gap)
     }
 
-    /// Reads what is there when all is over, from each of these nodes: what is current, every third version in turn,
-    /// so that each version is read from some node, and the newest few from all.
+    /// Adds final reads from each node to the history: the current version and the newest few from every node, and each
+    /// older version from one node in turn.
     pub fn look(&mut self, cluster: &Cluster, nodes: &[usize]) {
-        // The readers' clock begins when the last client was done.
+        // The readers' clock starts when the last client finished.
         let end = self.history.iter().map(|operation| operation.returned).max().unwrap_or_default() + 1;
         let origin = Instant::now();
         let seen: Vec<Vec<Operation>> = std::thread::scope(|scope| {
@@ -271,7 +270,7 @@ impl Run {
                                 let called = end + origin.elapsed().as_nanos() as u64;
                                 let action = Action::Get { version };
                                 let (outcome, trouble) = perform(&mut client, folder, key, action);
-                                assert_eq!(trouble, None, "node {node} is asked when all is over");
+                                assert_eq!(trouble, None, "node {node} must serve reads after the load");
                                 let returned = end + origin.elapsed().as_nanos() as u64;
                                 let client = AUDITOR + turn as u32;
                                 seen.push(Operation { client, key, called, returned, action, outcome });
@@ -286,7 +285,8 @@ impl Run {
         self.history.extend(seen.into_iter().flatten());
     }
 
-    /// Judges the history, and says what it holds. A history in which less than `least` succeeded proves nothing.
+    /// Checks the history and prints a summary. Fewer than `least` successful operations prove nothing and fail the
+    /// check.
     pub fn judge(&self, name: &str, least: usize) -> Effort {
         let succeeded = self.succeeded();
         let judged = order::check(&self.history).and_then(|()| linearizable::check(&self.history));
@@ -294,7 +294,7 @@ impl Run {
             Ok(effort) => {
                 assert!(succeeded >= least, "{name}: only {succeeded} operations succeeded: {:?}", self.troubles);
                 eprintln!(
-                    "{name}: {} operations are linearizable, {succeeded} succeeded, {} writes have no answer; {:?}",
+                    "{name}: {} operations are linearizable, {succeeded} succeeded, {} writes have no response; {:?}",
                     effort.answered, effort.unknown, self.troubles
                 );
                 effort
@@ -307,7 +307,7 @@ impl Run {
     }
 }
 
-/// The newest number of a secret, as a node tells it.
+/// Returns the newest version number of a secret, as one node reports it.
 fn newest(client: &mut Client, folder: &str, key: u32) -> u64 {
     let answer = client.get(&format!("{MOUNT}/metadata/{folder}/k{key}"));
     if answer.status == 404 {
@@ -405,7 +405,7 @@ impl<'a> Worker<'a> {
     }
 }
 
-/// Does one thing, and says what is wrong where there is no telling answer.
+/// Performs one operation. Also returns the cause if it failed or its outcome is unknown.
 fn perform(client: &mut Client, folder: &str, key: u32, action: Action) -> (Outcome, Option<String>) {
     if let Err(error) = client.connect() {
         return (Outcome::Failed, Some(format!("no connection: {:?}", error.kind())));
@@ -415,15 +415,15 @@ fn perform(client: &mut Client, folder: &str, key: u32, action: Action) -> (Outc
     match answer {
         Ok(answer) if answer.status == 503 => {
             let text = answer.json()["errors"][0].as_str().unwrap_or_default().to_owned();
-            // A refusal changed nothing unless it says so: the promise of docs/concepts/consistency.md.
+            // A 503 had no effect unless it says otherwise, as docs/concepts/consistency.md guarantees.
             let outcome = if text.contains("not known whether") { Outcome::Unknown } else { Outcome::Failed };
             (outcome, Some(format!("503 {text}")))
         }
         Ok(answer) => (Outcome::Answered(read(action, &answer)), None),
         Err(error) => {
             let kind = match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => "no answer in time".to_owned(),
-                kind => format!("hung up: {kind:?}"),
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
+                kind => format!("disconnected: {kind:?}"),
             };
             (Outcome::Unknown, Some(kind))
         }
@@ -462,5 +462,5 @@ fn read(action: Action, answer: &Response) -> Answer {
         }
         _ => None,
     };
-    meant.unwrap_or_else(|| panic!("{action:?} is answered with {}: {}", answer.status, answer.text()))
+    meant.unwrap_or_else(|| panic!("{action:?} got status {}: {}", answer.status, answer.text()))
 }

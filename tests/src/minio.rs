@@ -22,7 +22,7 @@ pub const KEY_ID: &str = "keyward-test";
 /// Its secret.
 pub const SECRET: &str = "not/a+real-s3-secret";
 
-/// The store. It is killed when this goes out of scope.
+/// A MinIO server. It is killed on drop.
 pub struct Minio {
     /// The URL of the proxy.
     pub endpoint: String,
@@ -56,7 +56,7 @@ impl Minio {
         Some(minio)
     }
 
-    /// Starts it again with its data.
+    /// Starts MinIO again with its existing data.
     pub fn restart(&mut self) {
         let mut command = Command::new(&self.program);
         command
@@ -71,7 +71,7 @@ impl Minio {
         });
     }
 
-    /// Ends it as `kill -9` does.
+    /// Kills the process with `SIGKILL`.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill().ok();
@@ -79,12 +79,12 @@ impl Minio {
         }
     }
 
-    /// New connections are cut after their client has sent so many bytes.
+    /// Cuts each new connection after its client has sent `bytes` bytes.
     pub fn cut_after(&self, bytes: u64) {
         self.limit.store(bytes, Ordering::Relaxed);
     }
 
-    /// The folder on MinIO's disk that has an entry for each object below `prefix`.
+    /// Returns the directory that has an entry for each object below `prefix`.
     pub fn objects(&self, prefix: &str) -> PathBuf {
         self.folder.path().join("data").join(BUCKET).join(prefix)
     }

@@ -1,5 +1,5 @@
-//! Network namespaces, one for each node, joined by a bridge: links between nodes can be cut, one way or both, or slowed
-//! down. The tests' clients are at the bridge and reach every node whatever is cut.
+//! One network namespace per node, joined by a bridge. Links between nodes can be delayed, or cut in one or both
+//! directions. Test clients sit on the bridge and can reach every node despite cuts.
 //!
 //! Needs root, `ip` and `nft`; delays need `tc` and a kernel with netem.
 
@@ -18,10 +18,10 @@ const ADDRESSES: u32 = 16;
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
 /// Three hexadecimal digits, which keeps interface names within their 15 bytes.
 const NETWORKS: u32 = 1 << 12;
-/// Where the packets of a cut link end.
+/// The nftables chain that drops the packets of cut links.
 const TABLE: &str = "table inet cut { chain input { type filter hook input priority 0; policy accept; }; }\n";
 
-/// Namespaces and what joins them. They are removed when this goes out of scope.
+/// The namespaces and their bridge. They are removed on drop.
 pub struct Network {
     /// The prefix of all interface and namespace names: `kw`, the process id and the number of the subnet.
     name: String,
@@ -69,14 +69,14 @@ impl Network {
         self.place(1 + node as u32)
     }
 
-    /// A command that runs `program` in a node's namespace, as the process that this command starts.
+    /// Returns a command that runs `program` in a node's namespace. The spawned process is the program itself.
     pub fn command(&self, node: usize, program: &std::path::Path) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.space(node)]).arg(program);
         command
     }
 
-    /// From now on `hearer` hears nothing from `speaker`; the other way nothing changes.
+    /// Drops all packets from `sender` to `receiver`. The other direction is unaffected.
     pub fn deafen(&self, hearer: usize, speaker: usize) {
         let rule = format!("add rule inet cut input ip saddr {} counter drop\n", self.address(speaker));
         self.inside(hearer, &["nft", "-f", "-"], &rule).unwrap();
@@ -93,12 +93,12 @@ impl Network {
         (0..self.nodes).filter(|other| *other != node).for_each(|other| self.cut(node, other));
     }
 
-    /// Takes a node off the bridge for good: nothing reaches it or comes from it, as with a machine that has lost power.
+    /// Permanently detaches a node from the bridge, like a machine that has lost power.
     pub fn unplug(&self, node: usize) {
         run("ip", &["link", "set", &format!("{}v{node}", self.name), "nomaster"], "").unwrap();
     }
 
-    /// Joins everything again. Comes back with how many packets the cuts swallowed: none, and nothing was tried.
+    /// Restores all cut links and returns the number of packets dropped. Zero means that the cuts were never exercised.
     pub fn heal(&self) -> u64 {
         let mut swallowed = 0;
         for node in 0..self.nodes {
@@ -147,7 +147,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Whatever of it there is: it may have been built in part.
+        // Ignore errors: the network may be only partly built.
         for node in 0..self.nodes {
             run("ip", &["netns", "del", &self.space(node)], "").ok();
         }
@@ -155,7 +155,7 @@ impl Drop for Network {
     }
 }
 
-/// Removes what tests left behind that were killed.
+/// Removes namespaces and bridges left by killed tests.
 fn sweep() {
     let owner_is_gone = |name: &str| {
         let process = name.strip_prefix("kw").and_then(|rest| rest.split_once('x')).map(|(process, _)| process);
@@ -175,7 +175,7 @@ fn sweep() {
     }
 }
 
-/// What a program printed, or why it failed.
+/// Runs a program and returns its output or an error message.
 fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     let said = |what: &dyn std::fmt::Display| format!("{program} {}: {what}", arguments.join(" "));
     let mut child = Command::new(program)
@@ -186,7 +186,7 @@ fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String>
         .spawn()
         .map_err(|error| said(&error))?;
     if let Some(mut pipe) = child.stdin.take() {
-        // A program that reads nothing may have ended by now; its status tells.
+        // A program that reads no input may already have exited; the exit status is checked below.
         std::io::Write::write_all(&mut pipe, input.as_bytes()).ok();
     }
     let output = child.wait_with_output().map_err(|error| said(&error))?;
@@ -205,20 +205,20 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_millis(300);
 
-    /// A ping of one packet from one node to another: whether there was an answer.
+    /// Whether a TCP connection attempt from one node to another gets any reply.
     fn reaches(network: &Network, from: usize, to: usize) -> bool {
         let to = network.address(to).to_string();
-        // Bash has TCP of its own; a refusal is an answer, too.
+        // Uses Bash's built-in TCP. A refused connection counts as a reply.
         let script = format!("timeout 0.3 bash -c 'exec 3<>/dev/tcp/{to}/9' 2>&1 || true");
         network.inside(from, &["bash", "-c", &script], "").unwrap().contains("refused")
     }
 
     #[test]
-    fn links_are_cut_one_way_and_both_and_joined_again() {
+    fn cuts_and_heals_links() {
         let Some(network) = Network::new(3) else { return };
         assert!(reaches(&network, 0, 1) && reaches(&network, 1, 0));
         network.deafen(0, 1);
-        // Neither has an answer: one's question is not heard, the other's answer is not.
+        // Both directions fail: one loses its request, the other its reply.
         assert!(!reaches(&network, 1, 0) && !reaches(&network, 0, 1) && reaches(&network, 0, 2));
         assert!(network.heal() > 0, "packets of the cut link were counted");
         assert!(reaches(&network, 0, 1));
@@ -229,6 +229,6 @@ mod tests {
         assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
         assert!(network.heal() > 0);
         let other = Network::new(1).unwrap();
-        assert!(TcpListener::bind((other.place(ADDRESSES - 2), 0)).is_ok(), "a second network stands beside the first");
+        assert!(TcpListener::bind((other.place(ADDRESSES - 2), 0)).is_ok(), "two networks can coexist");
     }
 }

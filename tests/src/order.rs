@@ -1,12 +1,13 @@
-//! Checks of a history that need no search: each tells at once what is wrong and who saw it.
+//! History checks that need no search and name the violation directly.
 //!
-//! They find less than [`crate::linearizable`], and say it better: run them first.
+//! They detect less than [`crate::linearizable`] but give clearer messages, so run them first.
 
 use crate::history::{Action, Answer, Operation, Outcome, Violation, by_key};
 use crate::owners::Owners;
 
-/// Checks, for each secret: version numbers are given once, rise, and have no gap; what was read was written; whoever
-/// was answered before a call is heeded by its answer (so a client reads its own writes, and never goes back).
+/// Checks, for each secret, that version numbers are unique, increasing and without gaps; that every value read was
+/// written; and that each response reflects all responses completed before its call (read-your-writes and monotonic
+/// reads).
 ///
 /// # Errors
 /// The first violation.
@@ -19,7 +20,7 @@ pub fn check(history: &[Operation]) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A version whose write nobody knows came from a write without an answer: there must have been as many.
+/// A version without a known write must come from a write without a response, so there must be enough of those.
 fn check_gaps(operations: &[&Operation], owners: &Owners) -> Result<(), Violation> {
     let doubtful = |operation: &&&Operation| match operation.action {
         Action::Put { value, .. } => operation.outcome == Outcome::Unknown && owners.version_of(value).is_none(),
@@ -34,7 +35,7 @@ fn check_gaps(operations: &[&Operation], owners: &Owners) -> Result<(), Violatio
     Ok(())
 }
 
-/// The highest number that somebody knew, and who did first.
+/// The highest version observed so far, and the operation that first observed it.
 #[derive(Clone, Copy, Default)]
 struct Floor<'a> {
     version: u64,
@@ -42,7 +43,7 @@ struct Floor<'a> {
 }
 
 fn check_floor(operations: &[&Operation]) -> Result<(), Violation> {
-    // Calls before returns at the same moment: those overlap.
+    // At equal times, calls sort before returns, so the operations overlap.
     let mut moments: Vec<(u64, bool, usize)> = operations
         .iter()
         .enumerate()
@@ -90,7 +91,7 @@ fn check_floor(operations: &[&Operation]) -> Result<(), Violation> {
 mod tests {
     use super::*;
 
-    /// Client, from, to, what, what came.
+    /// Client, call time, return time, action, outcome.
     type Row = (u32, u64, u64, Action, Outcome);
 
     const READ: Action = Action::Get { version: None };
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_is_told_by_its_name() {
+    fn each_violation_has_its_own_message() {
         let two = [(0, 0, 1, put(7), written(1)), (1, 2, 3, put(8), written(2))];
         let with = |row: Row| verdict(&[&two[..], &[row]].concat());
         assert_eq!(with((0, 4, 5, READ, value(2, 8))), Ok(()));
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_an_answer_may_fill_a_gap_and_a_promotion_may_go_back() {
+    fn unknown_write_may_fill_gap_and_promotion_may_lower_version() {
         let rows = [
             (0, 0, 1, put(7), written(1)),
             (1, 0, 9, put(8), Outcome::Unknown),
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_or_not_yet_asked_for_is_not_read() {
+    fn rejects_reads_of_failed_or_future_writes() {
         let early = [(0, 5, 6, put(7), written(1)), (1, 0, 4, READ, value(1, 7))];
         assert_eq!(verdict(&early), Err("value 7 was read before it was written".to_owned()));
         let refused = [(0, 0, 1, put(7), Outcome::Failed), (1, 2, 4, READ, value(1, 7))];

@@ -1,27 +1,27 @@
-//! Which write made which version of one secret, as far as answers tell.
+//! Maps the versions of one secret to the writes that created them, as far as responses reveal.
 //!
-//! A number is given once and a value is of one write, so answers that do not agree here are wrong in any order.
+//! Version numbers and values are unique, so responses that conflict here are wrong in any order.
 
 use std::collections::BTreeMap;
 
 use crate::history::{Action, Answer, Operation, Outcome, Violation};
 
-/// What answers tell of the versions of one secret.
+/// The observed mapping between the versions and values of one secret.
 #[derive(Debug, Default)]
 pub struct Owners {
     /// The value of each version that was seen.
     values: BTreeMap<u64, u64>,
     /// The version of each value that was seen.
     versions: BTreeMap<u64, u64>,
-    /// The highest number that was seen in any answer.
+    /// The highest version number in any response.
     highest: u64,
 }
 
 impl Owners {
-    /// Reads the answers of one secret.
+    /// Builds the mapping from the operations on one secret.
     ///
     /// # Errors
-    /// Two values of one version, two versions of one value, a value that nobody wrote, or that was read before it was.
+    /// A version has two values, a value has two versions, or a value was read that was not, or not yet, written.
     pub fn of(operations: &[&Operation]) -> Result<Self, Violation> {
         let mut owners = Self::default();
         let mut seen: BTreeMap<u64, &Operation> = BTreeMap::new();
@@ -52,7 +52,7 @@ impl Owners {
         Ok(owners)
     }
 
-    /// Every value that was read was written, by a write that could have been done by then.
+    /// Checks that every value read comes from a write that could have taken effect by then.
     fn check_writers(&self, operations: &[&Operation]) -> Result<(), Violation> {
         let mut writers: BTreeMap<u64, &Operation> = BTreeMap::new();
         for &operation in operations {
@@ -80,12 +80,12 @@ impl Owners {
         self.versions.get(&value).copied()
     }
 
-    /// Whether it was seen whose write made this version.
+    /// Whether the write that created this version is known.
     pub fn is_owned(&self, version: u64) -> bool {
         self.values.contains_key(&version)
     }
 
-    /// Numbers up to the highest seen of which nobody knows the write.
+    /// Returns the versions up to the highest seen whose write is unknown.
     pub fn gaps(&self) -> Vec<u64> {
         (1..=self.highest).filter(|version| !self.is_owned(*version)).collect()
     }

@@ -1,8 +1,8 @@
-//! Recorded scenarios: read, repeated against a server, compared.
+//! Replays recorded scenarios against a server and compares the responses.
 //!
-//! A scenario is a list of requests with the answers that another server of this family gave. Later requests may use
-//! what earlier answers held (`capture`, `${NAME}`). What differs from run to run is replaced on both sides by what kind
-//! of thing it is (`<uuid>`, `<time>`, `<token>`, …); what remains must be equal. `tests/compat/README.md` has the
+//! A scenario is a list of requests with the responses of another Vault-compatible server. Later requests may use
+//! values from earlier responses (`capture`, `${NAME}`). Values that differ between runs are replaced on both sides by
+//! placeholders (`<uuid>`, `<time>`, `<token>`, …); the rest must be equal. `tests/compat/README.md` describes the
 //! format.
 
 mod compare;
@@ -26,7 +26,7 @@ use crate::client::Client;
 use crate::suite;
 use volatile::Run;
 
-/// What a path keeps as it is; everything else is percent-encoded.
+/// Characters that are percent-encoded in a path.
 const IN_PATH: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -42,25 +42,25 @@ const IN_PATH: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'|')
     .add(b'}');
-/// What a query value keeps.
+/// Characters that are percent-encoded in a query.
 const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
-/// How one step went.
+/// The result of one step.
 #[derive(Debug)]
 pub struct Outcome {
     /// The step's name.
     pub step: String,
-    /// Where the answer differs from the recorded one; empty where it does not.
+    /// Differences from the recorded response; empty if it matches.
     pub differences: Vec<String>,
-    /// The status that came.
+    /// The status received.
     pub status: u16,
-    /// The whole body that came, volatile values replaced.
+    /// The whole body received, with volatile values replaced.
     pub body: Value,
-    /// What was recorded.
+    /// The recorded responses.
     pub recorded: Vec<Answer>,
 }
 
-/// Repeats a scenario with the root token `root`. `word` stands for `${RUN}`; no two runs on one server may share it.
+/// Replays a scenario with the root token `root`. `run_id` replaces `${RUN}` and must be unique per server.
 pub fn run(scenario: &Scenario, address: &str, root: &str, word: &str) -> Vec<Outcome> {
     let mut variables = BTreeMap::from([("ROOT".to_owned(), Value::from(root)), ("RUN".to_owned(), Value::from(word))]);
     let run = Run(word);
@@ -75,7 +75,7 @@ fn repeat(
     variables: &mut BTreeMap<String, Value>,
 ) -> Outcome {
     if let Some(pause) = recorded.sleep_ms {
-        // A lifetime must be over before the next step means anything.
+        // The step depends on a TTL having expired.
         suite::rest(Duration::from_millis(pause));
     }
     let step = recorded.filled_in(variables);
@@ -110,7 +110,7 @@ fn repeat(
                 compare::differences(value, &got, &format!("header {name}"), &mut differences);
             }
         } else {
-            differences.push(format!("status: {} recorded, {status} came with {}", want.status, brief(&seen)));
+            differences.push(format!("status: {} recorded, got {status} with {}", want.status, brief(&seen)));
         }
         if nearest.as_ref().is_none_or(|known| differences.len() < known.len()) {
             nearest = Some(differences);
@@ -125,7 +125,7 @@ fn repeat(
     }
 }
 
-/// Status, body (`null` where there is none) and a look-up for headers.
+/// Sends a step's request. Returns the status, the body (`null` if empty) and a header lookup.
 fn send(step: &Step, address: &str, root: &Value) -> (u16, Value, impl Fn(&str) -> String + use<>) {
     let path = match step.raw_path {
         true => step.path.clone(),

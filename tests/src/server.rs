@@ -46,20 +46,20 @@ impl Server {
         Self::start(&["--dev", "--dev-root-token-id", ROOT, "--dev-listen-address", "127.0.0.1:0"])
     }
 
-    /// A durable server on `data`, plain HTTP on a free port of loopback. A new folder is left uninitialised; one that
-    /// was initialised with a key file is unsealed when this returns.
+    /// Starts a durable server on `data`, with plain HTTP on a free loopback port. A new directory is left
+    /// uninitialised; one that was initialised with a key file is unsealed when this returns.
     pub fn durable(data: &Path) -> Self {
         Self::start(&["--data", &data.to_string_lossy(), "--listen", "127.0.0.1:0", "--plain"])
     }
 
-    /// As [`Server::durable`], with the binary of another release.
+    /// Like [`Server::durable`], with the binary of another release.
     pub fn of_release(binary: &Path, data: &Path) -> Self {
         let arguments = ["--data", &data.to_string_lossy(), "--listen", "127.0.0.1:0", "--plain"];
         Self::launch(Command::new(binary).arg("server").args(arguments))
             .unwrap_or_else(|failure| panic!("{}: {failure}", binary.display()))
     }
 
-    /// As [`Server::durable`], in the folder `data` of `disk`.
+    /// Like [`Server::durable`], in the directory `data` on `disk`.
     pub fn on_disk(disk: &Disk) -> Self {
         let data = disk.folder().join("data");
         let arguments = ["--data", &data.to_string_lossy(), "--listen", "127.0.0.1:0", "--plain"];
@@ -67,23 +67,23 @@ impl Server {
             .unwrap_or_else(|failure| panic!("keyward server: {failure}"))
     }
 
-    /// `keyward server` with these arguments, when it says that it is ready.
+    /// Runs `keyward server` with these arguments and waits until it is ready.
     pub fn start(arguments: &[&str]) -> Self {
         Self::try_start(arguments).unwrap_or_else(|failure| panic!("keyward server {arguments:?}: {failure}"))
     }
 
-    /// As [`Server::start`].
+    /// Like [`Server::start`], but does not panic.
     ///
     /// # Errors
-    /// What the process printed, where it ended instead of getting ready.
+    /// Returns the process's output if it exits before it is ready.
     pub fn try_start(arguments: &[&str]) -> Result<Self, String> {
         Self::launch(Command::new(binary()).arg("server").args(arguments))
     }
 
-    /// As [`Server::try_start`], by a command of the caller's own that ends in `keyward server …`.
+    /// Like [`Server::try_start`], with a custom command that ends in `keyward server …`.
     ///
     /// # Errors
-    /// What the process printed, where it ended instead of getting ready.
+    /// Returns the process's output if it exits before it is ready.
     pub fn launch(command: &mut Command) -> Result<Self, String> {
         let home = &suite::scratch_dir("home");
         let mut child = command
@@ -109,16 +109,16 @@ impl Server {
             Self { child, address: String::new(), greeting: String::new(), lines, stderr, reader: Some(reader) };
         server.await_greeting()?;
         let Ok(health) = server.client().try_call("GET", "sys/health", &[], None) else {
-            // A node may listen and then learn what it cannot go on with.
-            suite::wait_for("the node ends that answers nobody", START_MAX, || (!server.is_alive()).then_some(()));
+            // A node may start listening and then hit a fatal error.
+            suite::wait_for("the unresponsive node exits", START_MAX, || (!server.is_alive()).then_some(()));
             return Err(server.failure());
         };
-        // 429 is what a node says that follows another.
-        assert!([200, 429, 501, 503].contains(&health.status), "sys/health answers {}", health.status);
+        // A follower responds with 429.
+        assert!([200, 429, 501, 503].contains(&health.status), "sys/health returned {}", health.status);
         Ok(server)
     }
 
-    /// The node prints its address when it listens.
+    /// Waits for the address that the node prints once it listens.
     fn await_greeting(&mut self) -> Result<(), String> {
         loop {
             let Ok(line) = self.lines.recv_timeout(START_MAX) else {
@@ -133,18 +133,18 @@ impl Server {
         }
     }
 
-    /// Ends a start that failed: how the process ended, and what it printed.
+    /// Kills the process after a failed start, and returns its exit status and output.
     fn failure(&mut self) -> String {
         let ended = self.kill();
         format!("it did not get ready ({ended}):\n{}{}", self.greeting, self.stderr())
     }
 
-    /// A client of its own connection, with the root token of development servers.
+    /// Returns a new client with the root token of development servers.
     pub fn client(&self) -> Client {
         Client::new(&self.address, ROOT)
     }
 
-    /// Initialises a new durable server by its key file and leaves it unsealed; comes back with the root token.
+    /// Initialises a new durable server with its key file, leaves it unsealed, and returns the root token.
     pub fn initialise(&self) -> String {
         let answer = self.client().without_token().put("sys/init", &json!({}));
         assert_eq!(answer.status, 200, "{}", answer.text());
@@ -174,13 +174,13 @@ impl Server {
         String::from_utf8_lossy(&self.stderr.lock().unwrap()).into_owned()
     }
 
-    /// Ends it as `kill -9` does, at once, and waits until it is gone.
+    /// Kills the process with `SIGKILL` and waits for it to exit.
     pub fn kill(&mut self) -> ExitStatus {
         self.child.kill().ok();
         self.reap()
     }
 
-    /// Asks it to stop (SIGTERM) and waits for its end.
+    /// Sends `SIGTERM` and waits for the process to exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.signal("TERM");
         self.reap()
@@ -192,7 +192,7 @@ impl Server {
         assert!(sent.success(), "kill -{name} of {}", self.child.id());
     }
 
-    /// The state that the kernel tells of it: `S`, `R`, `T` when it is stopped, `Z` when it is dead.
+    /// Returns the process state from `/proc`: `S`, `R`, `T` (stopped) or `Z` (zombie).
     pub fn state(&self) -> char {
         let stat = suite::read(format!("/proc/{}/stat", self.child.id()));
         stat.rsplit_once(')').and_then(|(_, rest)| rest.trim_start().chars().next()).unwrap()
@@ -209,7 +209,7 @@ impl Server {
         status
     }
 
-    /// The seal status that everybody may ask for.
+    /// Returns the response of the unauthenticated `sys/seal-status`.
     pub fn seal_status(&self) -> Value {
         self.client().get("sys/seal-status").json()
     }

@@ -1,6 +1,6 @@
-//! A disk whose flushes take their time: `strace` holds a process after each `fsync` and `fdatasync`, and at no other call.
+//! Simulates slow flushes: `strace` delays the return of `fsync` and `fdatasync`, and of no other call.
 //!
-//! What the process writes is the same, and so is what it learns of it, later. Needs `strace`, and the right to trace.
+//! The data written and the results are unchanged. Needs `strace` and permission to trace.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,12 +21,12 @@ fn probe() -> Result<(), String> {
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     match (output.status.success(), start.elapsed()) {
         (true, took) if took >= probe => Ok(()),
-        (true, took) => Err(format!("strace held nobody: {took:?}")),
+        (true, took) => Err(format!("strace added no delay: {took:?}")),
         (false, _) => Err(format!("strace: {said}")),
     }
 }
 
-/// A command that runs `program`, as the process that this command starts, and lets each flush of it take `flush` longer.
+/// Returns a command that runs `program` with each flush delayed by `flush`. The spawned process is the program itself.
 pub fn command(program: &Path, flush: Duration) -> Command {
     let mut command = Command::new("strace");
     // The tracer is a grandchild (-D), so that the program is our child, and stops it at these calls only (--seccomp-bpf).

@@ -1,4 +1,4 @@
-//! Where a suite finds its data, its build and a place of its own; and chance that can be repeated.
+//! Directories, polling and reproducible randomness for the suites.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,7 @@ pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ lies in the repository")
 }
 
-/// A folder or file below `tests/`.
+/// Returns the path of a file or directory below `tests/`.
 pub fn data(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
@@ -37,15 +37,15 @@ fn created(directory: PathBuf) -> PathBuf {
     directory
 }
 
-/// How often something is looked at that announces nothing.
+/// The polling interval.
 const GLANCE: Duration = Duration::from_millis(5);
 
-/// Looks until there is something, for at most `limit`; comes back with it and how long that took.
+/// Polls until the closure returns `Some`, and returns the value and the time waited. Panics after `limit`.
 pub fn wait_for<T>(what: &str, limit: Duration, look: impl FnMut() -> Option<T>) -> (T, Duration) {
     try_wait(limit, look).unwrap_or_else(|| panic!("{what}: not within {limit:?}"))
 }
 
-/// As [`wait_for`]; `None` where there was nothing in time.
+/// Like [`wait_for`], but returns `None` on timeout.
 pub fn try_wait<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<(T, Duration)> {
     let start = Instant::now();
     loop {
@@ -59,13 +59,13 @@ pub fn try_wait<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Opti
     }
 }
 
-/// Lets time pass, where a fault is to last for a while or a client is to think.
-#[expect(clippy::disallowed_methods, reason = "the passing of time is what is wanted")]
+/// Sleeps, to let a fault last or to pace a client.
+#[expect(clippy::disallowed_methods, reason = "the delay is intended")]
 pub fn rest(pause: Duration) {
     std::thread::sleep(pause);
 }
 
-/// Whether the long form of a suite is asked for.
+/// Whether `KEYWARD_LONG=1` selects the long version of the suites.
 pub fn long() -> bool {
     std::env::var_os("KEYWARD_LONG").is_some_and(|value| value == "1")
 }
@@ -75,11 +75,11 @@ pub fn is_root() -> bool {
     Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout.trim_ascii() == b"0")
 }
 
-/// Chance that a printed seed repeats (SplitMix64).
+/// A seeded random number generator (SplitMix64).
 pub struct Chance(u64);
 
 impl Chance {
-    /// From `KEYWARD_SEED` if it is set, else from the process id; printed, so that a failure can be repeated.
+    /// Seeds from `KEYWARD_SEED`, or else from the process id, and prints the seed so that a failure can be reproduced.
     pub fn announced(suite: &str) -> Self {
         let seed = match std::env::var("KEYWARD_SEED") {
             Ok(text) => text.parse().expect("KEYWARD_SEED is a number"),
@@ -103,7 +103,7 @@ impl Chance {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.word() % bound
     }

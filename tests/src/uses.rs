@@ -1,4 +1,4 @@
-//! Clients that use grants on all nodes of a cluster while it is hurt, and keep count of what they were told.
+//! Clients that use grants on all nodes of a cluster during fault injection, and count the outcomes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,97 +12,97 @@ use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::suite::{self, Chance};
 
-/// Where the secret is that all grants are for.
+/// The API path of the secret that all grants cover.
 pub const PATH: &str = "secret/data/app/db";
-/// The same as grants name it.
+/// The URI of that secret.
 pub const URI: &str = "keyward+kv2://secret/app/db";
-/// What no refusal may hold.
+/// The secret's value, which no error response may contain.
 pub const VALUE: &str = "b7f3-disclosed";
 
-/// Clients at once, several on each grant; in a long run the most of them.
+/// The minimum and maximum number of concurrent clients, several per grant. Long runs use the maximum.
 const CLIENTS: (u64, u64) = (24, 64);
-/// Grants that are used at the same time, at least.
+/// The minimum number of grants in use at a time.
 const OPEN: usize = 12;
-/// Uses that a grant allows; the greater ones are for long runs.
+/// The `max_uses` of grants; the larger values are for long runs.
 const SIZES: [u32; 6] = [1, 2, 5, 20, 100, 200];
-/// Grants that are made at once, at most.
+/// The limit on grants created in one request.
 const BATCH_MAX: u32 = 10;
-/// Uses of one client before it turns to the next node.
+/// The number of uses after which a client moves to the next node.
 const STAY: u64 = 64;
-/// The server remembers 4,096 ids of one token.
+/// The target number of uses with an idempotency key. The server stores 4,096 keys per token.
 const KEYED: u64 = 1_500;
-/// How long a client waits for an answer before it counts the outcome as unknown.
+/// The response timeout, after which the outcome counts as unknown.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a fault waits for the clients to get something done.
+/// The time limit for [`Uses::progress`].
 const PROGRESS_MAX: Duration = Duration::from_secs(60);
-/// Pause after an answer that tells nothing.
+/// The pause after a failed or unknown request.
 const BREATH: Duration = Duration::from_millis(10);
 
-/// Uses of many grants.
+/// A load that uses many grants concurrently.
 pub struct Uses {
     addresses: Vec<String>,
     root: String,
     clients: u64,
     sizes: &'static [u32],
-    /// Every so many uses one has an `Idempotency-Key`.
+    /// Every nth use has an `Idempotency-Key`.
     keyed_each: u64,
     all: Mutex<Vec<Arc<Granted>>>,
     open: Mutex<Vec<Arc<Granted>>>,
-    /// Somebody makes the next grants.
+    /// Set while a client creates more grants.
     making: AtomicBool,
     taken: AtomicU64,
     refused: AtomicU64,
-    /// Uses without an answer that tells what became of them.
+    /// Uses whose first attempt had an unknown outcome.
     unanswered: AtomicU64,
     over: AtomicBool,
 }
 
-/// A grant, and what its users were told.
+/// A grant and the outcomes that its clients observed.
 struct Granted {
     id: String,
     handle: String,
     max: u32,
-    /// What was left after each use whose answer disclosed the value: no two are the same.
+    /// The remaining uses reported by each response that disclosed the value. They must be distinct.
     left: Mutex<BTreeSet<u32>>,
-    /// Uses that are gone, as the server says.
+    /// Uses that the server reported as already consumed.
     gone: AtomicU32,
-    /// Uses of which nobody knows.
+    /// Uses with an unknown outcome.
     unknown: AtomicU32,
 }
 
-/// What came of a use.
+/// The outcome of one use of a grant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Told {
-    /// The value; so many uses are left.
+    /// The value was disclosed; holds the number of remaining uses.
     Value(u32),
-    /// All uses are taken.
+    /// The grant has no uses left.
     Exhausted,
-    /// The use was taken by the same request before.
+    /// An earlier attempt of the same request consumed the use.
     Gone,
-    /// It took no use.
+    /// No use was consumed.
     Nothing,
-    /// Maybe it took one.
+    /// A use may have been consumed.
     Unknown,
 }
 
-/// What all clients were told.
+/// Totals over all clients.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Tally {
     /// Grants.
     pub grants: usize,
-    /// Uses that they allowed in all.
+    /// The total uses that the grants allowed.
     pub allowed: u64,
     /// Uses that disclosed the value.
     pub disclosed: u64,
-    /// Of these, after the faults.
+    /// Disclosing uses made after the faults.
     pub late: u64,
     /// Uses that were counted and disclosed nothing.
     pub lost: u64,
-    /// Of these, those that no request can have taken as its only one.
+    /// Lost uses that can only be explained by one request consuming several.
     pub doubled: u64,
-    /// Refusals because all uses were taken.
+    /// Rejections because a grant was exhausted.
     pub refused: u64,
-    /// Requests whose first answer did not tell what became of them.
+    /// Requests whose first attempt had an unknown outcome.
     pub unanswered: u64,
 }
 
@@ -122,7 +122,7 @@ pub fn take(client: &mut Client, handle: &str, id: Option<&str>) -> Told {
         return Told::Unknown;
     };
     let (text, body) = (answer.text(), answer.json());
-    assert!(answer.status == 200 || !text.contains(VALUE), "a refusal that discloses: {text}");
+    assert!(answer.status == 200 || !text.contains(VALUE), "an error response discloses the value: {text}");
     match (answer.status, body["code"].as_str().unwrap_or_default()) {
         (200, _) => {
             assert_eq!(body["data"]["password"], VALUE, "{text}");
@@ -131,15 +131,15 @@ pub fn take(client: &mut Client, handle: &str, id: Option<&str>) -> Told {
         }
         (403, "GRANT_EXHAUSTED") => Told::Exhausted,
         (409, "USE_ALREADY_CONSUMED") => Told::Gone,
-        // A refusal changed nothing unless it says so: the promise of docs/concepts/consistency.md.
+        // A 503 had no effect unless it says otherwise, as docs/concepts/consistency.md guarantees.
         (503, _) if text.contains("not known whether") => Told::Unknown,
         (503, _) => Told::Nothing,
-        _ => panic!("a use is answered with {}: {text}", answer.status),
+        _ => panic!("a use got status {}: {text}", answer.status),
     }
 }
 
 impl Uses {
-    /// Of grants on this cluster, about so many uses.
+    /// Creates a load on `cluster`, sized for about `wanted` uses.
     pub fn new(cluster: &Cluster, wanted: u64) -> Self {
         Self {
             addresses: cluster.nodes.iter().map(|node| node.address.clone()).collect(),
@@ -157,7 +157,7 @@ impl Uses {
         }
     }
 
-    /// Lets clients work while `faults` runs, and ends with it.
+    /// Runs the clients until `faults` returns.
     pub fn run(&self, chance: &mut Chance, faults: impl FnOnce(&mut Chance)) {
         std::thread::scope(|scope| {
             for number in 0..self.clients {
@@ -177,7 +177,7 @@ impl Uses {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many uses more were taken.
+    /// Waits until `more` further uses have disclosed the value.
     pub fn progress(&self, more: u64) {
         let goal = self.taken() + more;
         suite::wait_for("uses are taken", PROGRESS_MAX, || {
@@ -222,7 +222,7 @@ impl Uses {
                     Told::Nothing | Told::Unknown => {
                         at += 1;
                         suite::rest(BREATH);
-                        // With an id the server knows for sure, and is asked until it says so.
+                        // With an idempotency key, retry until the server reports a definite outcome.
                         if !first && id.is_some() {
                             continue;
                         }
@@ -233,7 +233,7 @@ impl Uses {
         }
     }
 
-    /// One of the grants that are used at the moment; makes some more if they are few.
+    /// Picks an open grant, and creates more if few are left.
     fn choose(&self, client: &mut Client, chance: &mut Chance) -> Option<Arc<Granted>> {
         if self.open.lock().unwrap().len() < OPEN && !self.making.swap(true, Ordering::Relaxed) {
             let max = self.sizes[chance.below(self.sizes.len() as u64) as usize];
@@ -246,8 +246,8 @@ impl Uses {
         (!open.is_empty()).then(|| Arc::clone(&open[chance.below(open.len() as u64) as usize]))
     }
 
-    /// When the faults are over: compares each grant with what its users were told, on one node; takes what is left of it; and
-    /// has the next use refused on every node.
+    /// Verifies each grant after the faults: compares its count on one node with the observed outcomes, consumes its
+    /// remaining uses, and checks that every node rejects one more.
     pub fn settle(&self, cluster: &Cluster) -> Tally {
         let all = std::mem::take(&mut *self.all.lock().unwrap());
         let parts = std::thread::scope(|scope| {
@@ -255,7 +255,7 @@ impl Uses {
             let checkers: Vec<_> = (0..step)
                 .map(|first| {
                     let mut clients: Vec<Client> = (0..self.addresses.len()).map(|node| cluster.client(node)).collect();
-                    // The last ones have the most uses left: they are spread.
+                    // Interleave the grants among threads, because the last ones have the most uses left.
                     let grants = all.iter().enumerate().skip(first).step_by(step);
                     scope.spawn(move || -> Vec<Tally> {
                         grants.map(|(at, grant)| grant.settle(&mut clients, at)).collect()
@@ -277,7 +277,7 @@ impl Uses {
     }
 }
 
-/// Makes grants of so many uses each; none if the node does not do that now.
+/// Creates `count` grants with `max` uses each. Returns none if the node is unavailable.
 fn make(client: &mut Client, max: u32, count: u32) -> Vec<Arc<Granted>> {
     let items: Vec<_> = (0..count).map(|_| json!({"uri": URI, "required": true})).collect();
     let body = json!({"items": items, "max_uses": max, "ttl_seconds": 3600});
@@ -297,7 +297,7 @@ fn make(client: &mut Client, max: u32, count: u32) -> Vec<Arc<Granted>> {
 }
 
 impl Granted {
-    /// Keeps what was told of a use; `keyed` uses are asked about until their outcome is known.
+    /// Records the outcome of a use. `keyed` uses are retried until their outcome is known.
     fn note(&self, told: Told, keyed: bool) {
         match told {
             Told::Value(left) => {
@@ -314,7 +314,7 @@ impl Granted {
         self.left.lock().unwrap().len() as u32
     }
 
-    /// Compares, and uses it up. Only what is of one grant is in the tally.
+    /// Verifies this grant's count and exhausts it. Only the per-grant fields of the tally are set.
     fn settle(&self, clients: &mut [Client], turn: usize) -> Tally {
         let nodes = clients.len();
         let count = |client: &mut Client| {
@@ -338,7 +338,7 @@ impl Granted {
             assert_eq!(take(client, &self.handle, None), Told::Exhausted, "{}: beyond its {}", self.id, self.max);
         }
         assert_eq!(count(&mut clients[(turn + 1) % nodes]), self.max, "{}", self.id);
-        // A request takes one use at most: what is counted beyond the answers is of those without one.
+        // A request consumes at most one use, so uses counted beyond the responses must belong to requests without one.
         let explained = before + gone + self.unknown.load(Ordering::Relaxed);
         Tally {
             disclosed: u64::from(self.disclosed()),
@@ -356,12 +356,12 @@ impl fmt::Display for Tally {
         write!(
             f,
             "{disclosed} uses of {grants} grants disclosed the value ({late} of them after the faults) where {allowed} were \
-             allowed, {lost} were lost ({doubled} of them beside another one of the same request); {refused} were refused as too many meanwhile; {unanswered} requests got no answer at first"
+             allowed, {lost} were lost ({doubled} of them beside another one of the same request); {refused} were refused as too many meanwhile; {unanswered} requests got no response at first"
         )
     }
 }
 
-/// Ends the load, whoever fails.
+/// Stops the load on drop, including when any thread panics.
 struct Over<'a>(&'a AtomicBool);
 
 impl Drop for Over<'_> {

@@ -1,4 +1,4 @@
-//! What answers still need of a version: after a step that takes it away for good, no order can be right.
+//! Prunes search steps that permanently remove a version which a pending response requires.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use super::step::{State, Step};
 use super::{Done, is_done};
 use crate::history::{Action, Answer};
 
-/// For each version, the steps that need something of it.
+/// For each version, the steps that depend on it.
 #[derive(Default)]
 pub(super) struct Needs {
-    /// That it is not deleted.
+    /// Steps that require it not to be deleted.
     live: BTreeMap<u64, Vec<usize>>,
-    /// That it is current.
+    /// Steps that require it to be current.
     here: BTreeMap<u64, Vec<usize>>,
-    /// Those that may make it current again.
+    /// Steps that may make it current again.
     back: BTreeMap<u64, Vec<usize>>,
 }
 
@@ -46,13 +46,13 @@ impl Needs {
         needs
     }
 
-    /// Steps not done that need something of a version.
+    /// Returns the pending steps that depend on `version`.
     pub(super) fn of(&self, version: u64, done: &Done) -> impl Iterator<Item = usize> {
         let steps = [&self.here, &self.live].into_iter().filter_map(move |by| by.get(&version));
         steps.flatten().copied().filter(|step| !is_done(done, *step))
     }
 
-    /// Whether all answers can still come true after `step` leads from one state to another.
+    /// Whether all pending responses remain possible after `step` changes `before` to `after`.
     pub(super) fn leaves_hope(&self, step: usize, before: &State, after: &State, done: &Done) -> bool {
         let wanted = |by: &BTreeMap<u64, Vec<usize>>, version: u64| {
             by.get(&version).is_some_and(|steps| steps.iter().any(|other| *other != step && !is_done(done, *other)))

@@ -1,18 +1,18 @@
-//! One operation as the search sees it: what it would do to a state, and whether its answer fits there.
+//! An operation as a search step: its effect on a state, and whether its response matches that state.
 
 use std::collections::HashSet;
 
 use crate::history::{Action, Answer, Operation, Outcome};
 use crate::owners::Owners;
 
-/// A secret as far as answers depend on it. Numbers are given in turn, so the last one tells which there are.
+/// The observable state of a secret. Version numbers are consecutive, so `newest` determines which exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct State {
-    /// 0: there is none.
+    /// The newest version, or 0 if there is none.
     pub(super) newest: u64,
-    /// 0: there is none.
+    /// The current version, or 0 if there is none.
     pub(super) current: u64,
-    /// In ascending order.
+    /// Deleted versions, in ascending order.
     pub(super) deleted: Vec<u64>,
 }
 
@@ -22,36 +22,36 @@ impl State {
     }
 }
 
-/// An operation as the search sees it.
+/// An operation as a search step.
 pub(super) struct Step<'a> {
     pub(super) operation: &'a Operation,
-    /// Of a put: the number its version has.
+    /// For a put, the number of the version that it created.
     pub(super) number: Number,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Number {
-    /// Somebody was told.
+    /// A response revealed the number.
     Known(u64),
-    /// Nobody was: one that is nobody else's.
+    /// No response revealed it; it may be any number that no other write owns.
     NotAmong,
 }
 
 /// See [`Step::class`].
 pub(super) type Class = Action;
 
-/// What a step would do to a state.
+/// The effect of a step on a state.
 pub(super) enum Effect {
-    /// It does not fit there.
+    /// The response does not match the state.
     Misfit,
-    /// It fits and changes nothing, whenever it is done; or it has no answer and would change nothing now.
+    /// The step matches and is read-only, or it has no response and would have no effect now.
     Nothing,
-    /// It fits and leads here.
+    /// The step matches and produces this state.
     To(State),
 }
 
 impl<'a> Step<'a> {
-    /// Nothing, where the operation neither did nor tells anything.
+    /// Returns `None` if the operation neither changed nor revealed anything.
     pub(super) fn of(operation: &'a Operation, owners: &Owners) -> Option<Self> {
         match operation.outcome {
             Outcome::Failed => return None,
@@ -69,7 +69,7 @@ impl<'a> Step<'a> {
         self.operation.answer().is_some()
     }
 
-    /// What it would do to `state`; `owned` are the numbers of which the write is known.
+    /// Returns the effect on `state`. `owned` holds the versions whose write is known.
     pub(super) fn effect(&self, state: &State, owned: &HashSet<u64>) -> Effect {
         match self.operation.action {
             Action::Put { cas, .. } => self.put(cas, state, owned),
@@ -87,10 +87,11 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Steps of one class do the same and tell the same, whenever they are done; `None`: there is no other of its class.
+    /// Returns the equivalence class: steps of one class have the same effect and response. `None` if the step is
+    /// unique.
     pub(super) fn class(&self) -> Option<Class> {
         let action = match (self.operation.action, self.number) {
-            // Nobody saw the value: it might be any.
+            // No read saw the value, so it is irrelevant.
             (Action::Put { cas, .. }, Number::NotAmong) => Action::Put { value: 0, cas },
             (Action::Put { .. } | Action::Get { .. }, _) => return None,
             (action, _) => action,
@@ -98,7 +99,7 @@ impl<'a> Step<'a> {
         (self.operation.answer() != Some(Answer::Refused)).then_some(action)
     }
 
-    /// When it must be done; never, if it has no answer.
+    /// Returns the time by which the step must be done; unbounded if it has no response.
     pub(super) fn deadline(&self) -> u64 {
         if self.is_answered() { self.operation.returned } else { u64::MAX }
     }

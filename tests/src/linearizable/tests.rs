@@ -1,4 +1,4 @@
-//! Histories made by hand, and the search held against a slow one that tries every order.
+//! Fixed histories, and a comparison of the search with a brute-force one that tries every order.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::history::{Action, Answer, Outcome};
 use crate::order;
 use crate::suite::Chance;
 
-/// Client, from, to, what, what came.
+/// Client, call time, return time, action, outcome.
 type Row = (u32, u64, u64, Action, Outcome);
 
 const READ: Action = Action::Get { version: None };
@@ -48,7 +48,7 @@ fn history(rows: &[Row]) -> Vec<Operation> {
 }
 
 #[test]
-fn histories_of_one_copy_are_accepted() {
+fn accepts_linearizable_histories() {
     let cases: &[(&str, &[Row])] = &[
         ("nothing", &[]),
         ("one after the other", &[(0, 0, 1, put(7), written(1)), (1, 2, 3, READ, value(1, 7))]),
@@ -114,7 +114,7 @@ fn histories_of_one_copy_are_accepted() {
 }
 
 #[test]
-fn histories_of_no_copy_are_refused() {
+fn rejects_non_linearizable_histories() {
     let two: [Row; 2] = [(0, 0, 1, put(7), written(1)), (0, 2, 3, put(8), written(2))];
     let cases: &[(&str, &[Row])] = &[
         ("a stale read", &[two[0], two[1], (1, 4, 5, READ, value(1, 7))]),
@@ -168,7 +168,7 @@ fn histories_of_no_copy_are_refused() {
 }
 
 #[test]
-fn what_the_search_cannot_go_past_is_shown() {
+fn violation_shows_the_blocking_operations() {
     let rows = [(0, 0, 1, put(7), written(1)), (0, 2, 3, put(8), written(2)), (1, 4, 5, READ, value(1, 7))];
     let violation = check(&history(&rows)).unwrap_err();
     assert_eq!(violation.evidence, history(&rows[1..]));
@@ -176,7 +176,7 @@ fn what_the_search_cannot_go_past_is_shown() {
 }
 
 #[test]
-fn small_histories_get_the_verdict_of_the_slow_search() {
+fn agrees_with_brute_force_on_small_histories() {
     let mut chance = Chance::announced("linearizable, small");
     let (mut accepted, mut refused) = (0, 0);
     for _ in 0..30_000 {
@@ -198,7 +198,7 @@ fn small_histories_get_the_verdict_of_the_slow_search() {
 }
 
 #[test]
-fn large_executions_are_accepted_and_broken_ones_refused_in_no_time() {
+fn checks_large_histories_quickly() {
     const HISTORIES: u32 = 60;
     let mut chance = Chance::announced("linearizable, large");
     let (mut slowest, mut spent, mut steps, mut refused) = (Duration::ZERO, Duration::ZERO, 0, 0);
@@ -224,13 +224,13 @@ fn large_executions_are_accepted_and_broken_ones_refused_in_no_time() {
     assert!(spent < Duration::from_secs(60), "{spent:?}");
 }
 
-/// A run of one copy, with calls and returns spread around the moment at which each operation took effect.
+/// A simulated run on a single copy, with each call and return spread around the time the operation took effect.
 struct Execution {
     operations: u64,
     keys: u64,
-    /// How many others an operation overlaps on average, more or less.
+    /// Roughly how many other operations each one overlaps.
     overlap: u64,
-    /// Of a hundred operations, how many have no answer, and how many failed.
+    /// The percentage of operations without a response, and also of failed ones.
     lost: u64,
 }
 
@@ -264,7 +264,7 @@ impl Execution {
 
 fn action(value: u64, copy: &slow::Copy, chance: &mut Chance) -> Action {
     let any = |chance: &mut Chance| chance.below(copy.versions.len() as u64 + 1);
-    // Now and then an expectation that is wrong.
+    // Sometimes expect the wrong version.
     let current = |chance: &mut Chance| if chance.below(3) == 0 { any(chance) } else { copy.current };
     match chance.below(10) {
         0..3 => Action::Get { version: None },
@@ -276,7 +276,7 @@ fn action(value: u64, copy: &slow::Copy, chance: &mut Chance) -> Action {
     }
 }
 
-/// Some answer becomes another, or some operation moves.
+/// Changes one response, or moves one operation in time.
 fn disturb(history: &mut [Operation], chance: &mut Chance) {
     let values = history.len() as u64 + 1;
     let at = chance.below(history.len() as u64) as usize;
@@ -303,8 +303,7 @@ fn disturb(history: &mut [Operation], chance: &mut Chance) {
     }
 }
 
-/// A read by number that did not find what somebody had been told of before; or a write after which the number rises
-/// that somebody had been told of.
+/// Injects a stale read: a read by number misses a version whose write was already acknowledged.
 fn stale(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
     let told: Vec<_> =
         history.iter().filter(|operation| matches!(operation.answer(), Some(Answer::Written { .. }))).collect();
@@ -322,7 +321,7 @@ fn stale(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
     Some(history)
 }
 
-/// A value that was read was written by nobody.
+/// Removes the write of a value that was read.
 fn unwritten(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
     let read: Vec<_> = history
         .iter()
@@ -337,7 +336,7 @@ fn unwritten(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation
     Some(others.cloned().collect())
 }
 
-/// A write that was refused is said to have made a version that another one made.
+/// Turns a rejected write into a successful one with the version number of another write.
 fn doubled(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>> {
     let mut history = history.to_vec();
     let puts = |operation: &&mut Operation| matches!(operation.action, Action::Put { .. });
@@ -348,7 +347,7 @@ fn doubled(history: &[Operation], chance: &mut Chance) -> Option<Vec<Operation>>
     (history.iter().filter(|other| made(other)).count() > 1).then_some(history)
 }
 
-/// The same question answered by trying every order, on a copy that holds values.
+/// A brute-force checker that tries every order on a model that stores values.
 mod slow {
     use crate::history::{Action, Answer, Operation, Outcome};
 

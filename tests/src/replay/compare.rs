@@ -1,8 +1,9 @@
-//! Where two bodies differ.
+//! Comparison of JSON bodies.
 
 use serde_json::{Number, Value};
 
-/// Adds a line for every place where `got` is not what was wanted. Numbers compare by value; a boolean is no number.
+/// Adds a line to `out` for each difference between `want` and `got`. Numbers compare by value; booleans never equal
+/// numbers.
 pub(super) fn differences(want: &Value, got: &Value, at: &str, out: &mut Vec<String>) {
     match (want, got) {
         (Value::Object(want), Value::Object(got)) => {
@@ -27,7 +28,7 @@ pub(super) fn differences(want: &Value, got: &Value, at: &str, out: &mut Vec<Str
     }
 }
 
-/// By value: whole numbers exactly, others as binary fractions.
+/// Compares integers exactly and other numbers as `f64`.
 fn same_number(left: &Number, right: &Number) -> bool {
     let whole = |number: &Number| number.to_string().parse::<i128>().ok();
     match (whole(left), whole(right)) {
@@ -53,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn each_place_is_told_once() {
+    fn reports_each_difference_once() {
         assert_eq!(count(&json!({"a": 1, "b": [1, 2], "c": null}), &json!({"a": 1.0, "b": [1, 3], "d": null})), 3);
         assert_eq!(count(&json!([1]), &json!([1, 2])), 1);
         assert_eq!(count(&json!(1), &json!(true)), 1);

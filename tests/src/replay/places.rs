@@ -1,8 +1,8 @@
-//! Dotted places in a body: `data.keys.0`, `data.*.created_time`.
+//! Dotted paths into a JSON body: `data.keys.0`, `data.*.created_time`.
 
 use serde_json::{Map, Value};
 
-/// The value at one place; numbers name items of lists.
+/// Returns the value at a dotted path. Numbers index arrays.
 pub fn dig<'a>(value: &'a Value, place: &str) -> Option<&'a Value> {
     place.split('.').try_fold(value, |value, part| match value {
         Value::Array(items) => items.get(part.parse::<usize>().ok()?),
@@ -10,13 +10,13 @@ pub fn dig<'a>(value: &'a Value, place: &str) -> Option<&'a Value> {
     })
 }
 
-/// As [`dig`]; `null` where there is nothing.
+/// Like [`dig`], but returns `null` if there is no value.
 pub fn at<'a>(value: &'a Value, place: &str) -> &'a Value {
     dig(value, place).unwrap_or(&Value::Null)
 }
 
-/// Calls `act` with every object and key that a place names. `*` stands for every key, or for every item of a list; a
-/// list is walked through by itself.
+/// Calls `act` with each object and key that the path matches. `*` matches every key or array item; arrays are also
+/// traversed implicitly.
 fn each(value: &mut Value, parts: &[&str], act: &mut impl FnMut(&mut Map<String, Value>, &str)) {
     let Some((first, rest)) = parts.split_first() else { return };
     match value {
@@ -41,14 +41,14 @@ fn each(value: &mut Value, parts: &[&str], act: &mut impl FnMut(&mut Map<String,
     }
 }
 
-/// Takes away what a place names.
+/// Removes the values that the path matches.
 pub(super) fn drop(value: &mut Value, place: &str) {
     each(value, &place.split('.').collect::<Vec<_>>(), &mut |members, key| {
         members.remove(key);
     });
 }
 
-/// Puts the lists that a place names into one order.
+/// Sorts the arrays that the path matches.
 pub(super) fn sort(value: &mut Value, place: &str) {
     each(value, &place.split('.').collect::<Vec<_>>(), &mut |members, key| {
         if let Some(Value::Array(items)) = members.get_mut(key) {
@@ -57,7 +57,7 @@ pub(super) fn sort(value: &mut Value, place: &str) {
     });
 }
 
-/// Only what the places name, as `{place: value}`; a place with `*` gives a list.
+/// Returns only the values that the paths match, as `{path: value}`. A path with `*` yields an array.
 pub(super) fn keep(value: &Value, places: &[String]) -> Value {
     let mut out = Map::new();
     for place in places {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stars_and_lists_are_walked_through() {
+    fn paths_traverse_wildcards_and_arrays() {
         let body = json!({"a": [{"t": 1, "k": 2}, {"t": 3}], "b": {"x": {"t": 4}, "y": 5}});
         let mut less = body.clone();
         drop(&mut less, "a.t");

@@ -1,4 +1,4 @@
-//! The recorded form.
+//! The file format of recorded scenarios.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,65 +12,65 @@ use crate::suite;
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// The file's name without its ending.
+    /// The file name without its extension.
     pub name: String,
-    /// What it shows, in a sentence.
+    /// A one-sentence description.
     pub about: String,
-    /// Places in the body that no step compares.
+    /// Body paths that no step compares.
     #[serde(default)]
     pub ignore: Vec<String>,
     /// The steps, in order.
     pub steps: Vec<Step>,
 }
 
-/// One request and its recorded answer.
+/// One request and its recorded response.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
     /// Its name in the scenario.
     pub id: String,
-    /// The verb.
+    /// The HTTP method.
     pub method: String,
     /// Below `/v1/` unless it starts with `/`.
     pub path: String,
     /// Whether the path is sent as written, without encoding.
     #[serde(default)]
     pub raw_path: bool,
-    /// The caller; the root token where it is not said, none where it is empty.
+    /// The caller's token. Defaults to the root token; an empty string sends none.
     pub token: Option<String>,
-    /// Further headers; `null` takes one away.
+    /// Additional headers; `null` removes one.
     #[serde(default)]
     pub headers: BTreeMap<String, Value>,
-    /// Query parameters; a list is the same name several times.
+    /// Query parameters; a list repeats the parameter.
     #[serde(default)]
     pub query: BTreeMap<String, Value>,
     /// A JSON body.
     #[serde(default, deserialize_with = "also_null")]
     pub body: Option<Value>,
-    /// A body as written.
+    /// A body that is sent verbatim.
     pub raw_body: Option<String>,
-    /// Names for parts of the answer.
+    /// Variables to set, each from a path in the response body.
     #[serde(default)]
     pub capture: BTreeMap<String, String>,
-    /// Time that passes before this step.
+    /// The delay before this step.
     pub sleep_ms: Option<u64>,
-    /// Places in the body that are not compared.
+    /// Body paths that are not compared.
     #[serde(default)]
     pub ignore: Vec<String>,
-    /// The only places that are compared.
+    /// If set, the only body paths that are compared.
     pub keep: Option<Vec<String>>,
-    /// Lists whose order does not count.
+    /// Paths of lists whose order is ignored.
     #[serde(default)]
     pub unordered: Vec<String>,
     /// Headers that were recorded.
     #[serde(default)]
     pub watch: Vec<String>,
-    /// The recorded answers, of which one must match: servers of this family differ.
+    /// The recorded responses, one of which must match, because Vault-compatible servers differ.
     #[serde(deserialize_with = "one_or_several")]
     pub expect: Vec<Answer>,
 }
 
-/// An answer.
+/// A recorded response.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Answer {
     /// The status.
@@ -90,7 +90,7 @@ impl Scenario {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 
-    /// Reads all of a folder below `tests/`, in the order of their names.
+    /// Reads all scenarios in a directory below `tests/`, sorted by name.
     pub fn read_all(folder: &str) -> Vec<Self> {
         let folder = suite::data(folder);
         let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
@@ -103,7 +103,7 @@ impl Scenario {
 }
 
 impl Step {
-    /// The step with the variables in place.
+    /// Returns the step with its variables substituted.
     #[must_use]
     pub(super) fn filled_in(&self, variables: &BTreeMap<String, Value>) -> Self {
         let text = |text: &String| match fill(&Value::from(text.as_str()), variables) {
@@ -126,8 +126,8 @@ impl Step {
     }
 }
 
-/// Puts variables in place of `${NAME}`, and `"ab"` three times in place of `${ab*3}`. A variable that stands alone
-/// keeps its type.
+/// Substitutes variables for `${NAME}`, and `ababab` for `${ab*3}`. A string that is exactly one variable takes that
+/// variable's type.
 fn fill(value: &Value, variables: &BTreeMap<String, Value>) -> Value {
     match value {
         Value::String(text) => {
@@ -168,12 +168,12 @@ fn fill_text(text: &str, variables: &BTreeMap<String, Value>) -> String {
     out + rest
 }
 
-/// `"body": null` is a body that says `null`, which is not the same as no body.
+/// Distinguishes `"body": null`, which sends `null`, from a missing body.
 fn also_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(from).map(Some)
 }
 
-/// An answer, or a list of them under `any_of`.
+/// Deserializes one response, or a list of them under `any_of`.
 fn one_or_several<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Answer>, D::Error> {
     let mut value = Value::deserialize(from)?;
     let answers = match value.get_mut("any_of") {
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_keep_their_type_where_they_stand_alone() {
+    fn whole_string_variables_keep_their_type() {
         let variables = BTreeMap::from([("N".to_owned(), json!(3)), ("RUN".to_owned(), json!("r1"))]);
         let filled = fill(&json!({"${RUN}": ["${N}", "n=${N}", "${ab*3}!", "${NONE}", "${"]}), &variables);
         assert_eq!(filled, json!({"r1": [3, "n=3", "ababab!", "${NONE}", "${"]}));

@@ -1,4 +1,4 @@
-//! What differs from run to run, replaced by what kind of thing it is.
+//! Replaces values that differ between runs with placeholders.
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -16,14 +16,14 @@ const TYPED: &[(&str, &str)] = &[
 ];
 /// Members whose numbers are volatile.
 const NUMBERS: &[&str] = &["creation_time", "expire_time_unix", "issue_time_unix", "lease_duration_left"];
-/// Characters above which a string is compared by its hash.
+/// Strings with more characters than this are compared by hash.
 const SHOWN_MAX: usize = 1000;
 
-/// The word that stands for `${RUN}` in this run.
+/// The value of `${RUN}` in this run.
 pub(super) struct Run<'a>(pub(super) &'a str);
 
 impl Run<'_> {
-    /// A body in which two runs agree. `key` is the member that the value belongs to.
+    /// Replaces volatile values with placeholders. `key` is the name of the member that holds `value`.
     pub(super) fn normalise(&self, value: &Value, key: Option<&str>) -> Value {
         let key_name = key.unwrap_or_default();
         match value {
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_are_told_from_likenesses() {
+    fn replaces_only_exact_format_matches() {
         let rows = [
             ("0f8fad5b-d9cb-469f-a165-70867728950e", "<uuid>"),
             ("0F8FAD5B-d9cb-469f-a165-70867728950e", "0F8FAD5B-d9cb-469f-a165-70867728950e"),
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn members_decide_over_looks() {
+    fn replaces_values_by_member_name() {
         let body = json!({"accessor": "x", "uuid": "", "creation_time": 5, "expire_time_unix": 0, "r1": {"ttl": 5}});
         let want = json!({"accessor": "<accessor>", "uuid": "", "creation_time": "<int>", "expire_time_unix": 0, "<run>": {"ttl": 5}});
         assert_eq!(Run("r1").normalise(&body, None), want);
