@@ -1,4 +1,4 @@
-//! Machines that log in by AppRole and read what their policy allows, as the clients of others do it: call by call.
+//! AppRole login and policy-limited reads, replaying the request sequences of third-party clients.
 
 use std::process::{Command, Stdio};
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 const POLICY: &str = r#"path "secret/data/app" { capabilities = ["read"] }"#;
 
-/// What a machine is given.
+/// AppRole login credentials.
 #[derive(Clone)]
 struct Credentials {
     role_id: String,
@@ -22,7 +22,7 @@ impl Credentials {
     }
 }
 
-/// A role `app` that may read `secret/app` and not `secret/other`, with a new secret id.
+/// Creates the role `app`, which may read `secret/app` but not `secret/other`, and a secret ID for it.
 fn machine(mut root: Client, secret_id: &Value) -> Credentials {
     for name in ["app", "other"] {
         root.put(&format!("secret/data/{name}"), &json!({ "data": { "word": name } })).expect(200);
@@ -66,7 +66,7 @@ fn vault_action() {
 }
 
 #[test]
-fn the_command_line() {
+fn cli_logs_in_with_approle() {
     let server = Server::dev();
     let Credentials { role_id, secret_id } = machine(server.client(), &json!({}));
     let home = tempfile::tempdir().unwrap();
@@ -85,9 +85,10 @@ fn the_command_line() {
     assert!(!run("", &["login", "-method=approle", "-token-only", &role_id, "secret_id=wrong"]).status.success());
 }
 
-/// Whichever node is asked: a secret id for three log-ins makes three tokens, and every node knows them.
+/// A secret ID with three uses yields three tokens, whichever nodes handle the logins. Each token is valid on every
+/// node.
 #[test]
-fn a_secret_id_is_used_up_once_for_all_nodes() {
+fn secret_id_use_limit_is_cluster_wide() {
     let cluster = Cluster::start(3);
     let credentials = machine(cluster.client(0), &json!({ "num_uses": 3 }));
     let attempts: Vec<_> = (0..30)
@@ -100,7 +101,7 @@ fn a_secret_id_is_used_up_once_for_all_nodes() {
     let (made, refused): (Vec<_>, Vec<_>) = answers.into_iter().partition(|answer| answer.status == 200);
     assert_eq!(made.len(), 3, "{refused:?}");
     for answer in refused {
-        // Five wrong ones lock the role for this source.
+        // Five failed logins lock the role for this source address.
         assert!([400, 403].contains(&answer.status), "{answer:?}");
     }
     for answer in made {

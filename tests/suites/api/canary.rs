@@ -1,5 +1,5 @@
-//! Unique values go through every API, also where they are refused; afterwards none of them is found in the data folder,
-//! in the audit trail or in what the process printed, in any of the forms that a value can take.
+//! Sends unique canary values through every API, including in rejected requests, then checks that none appears, in any
+//! encoding, in the data directory, the audit log or the process output.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,36 +12,36 @@ use keyward_tests::server::Server;
 use keyward_tests::suite::Chance;
 use serde_json::{Value, json};
 
-/// An alias. The audit record names it, so that the search must find it.
+/// Positive control: an alias name, which the audit record contains, so the search must find it.
 const CONTROL: &str = "control-0123456789abcdef";
 
-/// The values that must not be seen again, by what they were.
+/// Values that must not leak, keyed by description.
 struct Canaries {
     chance: Chance,
     values: BTreeMap<String, Vec<u8>>,
 }
 
 impl Canaries {
-    /// A fresh value. It has characters that JSON, URLs and shells write differently.
+    /// Returns a new canary with characters that JSON, URLs and shells escape differently.
     fn fresh(&mut self, name: &str) -> String {
         self.plain(name) + "<\"é&"
     }
 
-    /// A fresh value of letters and digits.
+    /// Returns a new alphanumeric canary.
     fn plain(&mut self, name: &str) -> String {
         let value = format!("canary{:016x}{:016x}", self.chance.word(), self.chance.word());
         self.keep(name, value.as_bytes());
         value
     }
 
-    /// A value that the server made.
+    /// Tracks a value as a canary, such as one that the server generated.
     fn keep(&mut self, name: &str, value: &[u8]) {
-        assert!(self.values.insert(name.to_owned(), value.to_vec()).is_none(), "{name} is there twice");
+        assert!(self.values.insert(name.to_owned(), value.to_vec()).is_none(), "duplicate canary {name}");
     }
 }
 
 #[test]
-fn no_secret_is_found_outside_of_its_place() {
+fn secrets_do_not_leak_to_files_or_logs() {
     let mut canaries = Canaries { chance: Chance::announced("canary"), values: BTreeMap::new() };
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -60,14 +60,14 @@ fn no_secret_is_found_outside_of_its_place() {
 
     let finder = Finder::new(canaries.values.iter().map(|(name, value)| (name.as_str(), value.as_slice())));
     let running = look(&finder, &data);
-    assert!(!look(&Finder::new([("control", CONTROL.as_bytes())]), &data).found.is_empty(), "the search finds nothing");
+    assert!(!look(&Finder::new([("control", CONTROL.as_bytes())]), &data).found.is_empty(), "the control value was not found");
     cores_are_off(server.pid());
     root.put("sys/seal", &json!({})).expect(204);
     assert!(server.stop().success(), "{}", server.stderr());
     let stopped = look(&finder, &data);
     let printed = finder.find(&server.output());
     eprintln!("canary: {} values, {} and {} bytes of files", canaries.values.len(), running.bytes, stopped.bytes);
-    assert!(running.bytes > 1000 && stopped.bytes > 1000, "there was nothing to look at");
+    assert!(running.bytes > 1000 && stopped.bytes > 1000, "too little data was scanned");
     assert!(running.found.is_empty(), "while the node ran: {:#?}", running.found);
     assert!(stopped.found.is_empty(), "after it stopped: {:#?}", stopped.found);
     assert!(printed.is_empty(), "the process printed {printed:?}:\n{}", String::from_utf8_lossy(&server.output()));
@@ -202,7 +202,7 @@ fn tokens(root: &mut Client, canaries: &mut Canaries) {
     root.put("auth/token/revoke", &json!({"token": made})).expect(204);
 }
 
-/// What is refused is not kept either, nor told to a log.
+/// Sends canaries in rejected requests, which must not be stored or logged either.
 fn refusals(root: &mut Client, canaries: &mut Canaries) {
     let json = [("Content-Type", "application/json"), ("X-Vault-Token", root.token())].map(|(n, v)| (n, v.to_owned()));
     let json = json.each_ref().map(|(name, value)| (*name, value.as_str()));
@@ -239,7 +239,7 @@ fn kept_token(token: &Value, name: &str, canaries: &mut Canaries) -> String {
     token
 }
 
-/// What was looked at, and what was found.
+/// Result of a directory scan: the number of bytes read and the canaries found.
 struct Looked {
     bytes: u64,
     found: Vec<String>,
@@ -258,7 +258,7 @@ fn look(finder: &Finder, folder: &Path) -> Looked {
     for path in paths {
         let name = path.strip_prefix(folder).unwrap().to_string_lossy().into_owned();
         looked.found.extend(finder.find(name.as_bytes()).into_iter().map(|what| format!("name {name}: {what}")));
-        // A file may be let go between the listing and the reading.
+        // A file may be deleted between listing and reading.
         let Ok(bytes) = std::fs::read(&path) else { continue };
         looked.bytes += bytes.len() as u64;
         looked.found.extend(finder.find(&bytes).into_iter().map(|what| format!("{name}: {what}")));
@@ -266,7 +266,7 @@ fn look(finder: &Finder, folder: &Path) -> Looked {
     looked
 }
 
-/// A process that may not write a core file leaves none.
+/// Asserts that the core file size limit of the process is zero.
 fn cores_are_off(pid: u32) {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).unwrap_or_default();
     let line = limits.lines().find(|line| line.starts_with("Max core file size"));

@@ -1,7 +1,7 @@
-//! The recorded answers of OpenBao 2.6.2, and some of Vault 2.0.1, repeated against a development server.
+//! Replays recorded responses of OpenBao 2.6.2, and some of Vault 2.0.1, against a development server.
 //!
-//! An answer may differ from the recorded one only where `tests/compat/deviations.toml` says so, and there it must
-//! differ as it says. `docs/reference/deviations.md` is that list for readers.
+//! A response may differ from the recording only where `tests/compat/deviations.toml` lists it, and must then differ
+//! exactly as listed. `docs/reference/deviations.md` is generated from that file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -20,7 +20,7 @@ struct Deviations {
     topic: Vec<Topic>,
 }
 
-/// One difference: what OpenBao does, what we do, why, and what shows it.
+/// One deviation: OpenBao's behaviour, Keyward's, the reason, and the tests that cover it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Topic {
@@ -28,24 +28,25 @@ struct Topic {
     openbao: String,
     keyward: String,
     reason: String,
-    /// Recorded steps that we answer otherwise.
+    /// Recorded steps for which Keyward's response differs.
     #[serde(default)]
     instead: Vec<Instead>,
-    /// A scenario of our own in `tests/compat/keyward`.
+    /// A Keyward-specific scenario in `tests/compat/keyward`.
     scenario: Option<String>,
-    /// Tests that show it where it takes several nodes: a module of a suite in `tests/suites`, and a function in it.
+    /// Tests that cover it when it needs several nodes, each given as a module of a suite in `tests/suites` and a
+    /// function name.
     #[serde(default)]
     tests: Vec<String>,
 }
 
-/// Our answer at a recorded step.
+/// Keyward's expected response for a recorded step.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Instead {
-    /// `kv/list-pages limit-max`: folder, file and step.
+    /// Directory, file and step, e.g. `kv/list-pages limit-max`.
     step: String,
     status: u16,
-    /// Places in the body, and what stands there.
+    /// Expected values, keyed by their path in the response body.
     #[serde(default)]
     shows: BTreeMap<String, Value>,
 }
@@ -55,7 +56,8 @@ fn topics() -> Vec<Topic> {
     toml::from_str::<Deviations>(&text).unwrap_or_else(|error| panic!("deviations.toml: {error}")).topic
 }
 
-/// Repeats a folder and compares each step with the recording or with the deviation. `KEYWARD_SCENARIO` picks one.
+/// Replays scenarios and compares each step with the recording or the listed deviation. `KEYWARD_SCENARIO` selects one
+/// scenario.
 fn repeat(folder: &str, scenarios: &[Scenario]) {
     let topics = topics();
     let listed: BTreeMap<_, _> =
@@ -86,19 +88,19 @@ fn repeat(folder: &str, scenarios: &[Scenario]) {
     assert!(faults.is_empty(), "{} steps differ:\n{}", faults.len(), faults.join("\n"));
 }
 
-/// What a listed deviation does not show.
+/// Returns the mismatches between a listed deviation and the actual response.
 fn missing(instead: &Instead, outcome: &Outcome) -> Vec<String> {
     let mut out = Vec::new();
     if outcome.differences.is_empty() {
-        out.push("listed as a deviation, but the answer is the recorded one: take it off the list".to_owned());
+        out.push("listed as a deviation, but the response matches the recording: remove it from the list".to_owned());
     }
     if instead.status != outcome.status {
-        out.push(format!("status: {} listed, {} came with {}", instead.status, outcome.status, outcome.body));
+        out.push(format!("status: expected {}, got {} with body {}", instead.status, outcome.status, outcome.body));
     }
     for (place, want) in &instead.shows {
         let got = at(&outcome.body, place);
         if got != want {
-            out.push(format!("{place}: {want} listed, {got} came"));
+            out.push(format!("{place}: expected {want}, got {got}"));
         }
     }
     out
@@ -120,17 +122,17 @@ fn tokens() {
 }
 
 #[test]
-fn what_only_vault_has() {
+fn vault_only_features() {
     repeat("vault", &Scenario::read_all("compat/vault-2.0.1/kv"));
 }
 
 #[test]
-fn what_differs_beyond_the_recordings() {
+fn keyward_specific_scenarios() {
     repeat("keyward", &Scenario::read_all("compat/keyward"));
 }
 
 #[test]
-fn every_deviation_is_shown_by_something() {
+fn every_deviation_has_a_test() {
     let (mut steps, mut ours) = (BTreeSet::new(), BTreeSet::new());
     for folder in ["kv", "sys", "auth"] {
         for scenario in Scenario::read_all(&format!("{RECORDINGS}/{folder}")) {
@@ -142,7 +144,7 @@ fn every_deviation_is_shown_by_something() {
     suites.extend(std::fs::read_dir(&suites[0]).unwrap().map(|entry| entry.unwrap().path()));
     for topic in topics() {
         let nothing = topic.instead.is_empty() && topic.scenario.is_none() && topic.tests.is_empty();
-        assert!(!nothing, "{}: nothing shows it", topic.title);
+        assert!(!nothing, "{}: no test covers it", topic.title);
         for test in &topic.tests {
             let (file, name) = test.split_once(' ').unwrap_or_else(|| panic!("{test}: no function"));
             let mut sources = suites.iter().map(|suite| std::fs::read_to_string(suite.join(format!("{file}.rs"))));
@@ -160,17 +162,17 @@ fn every_deviation_is_shown_by_something() {
 }
 
 #[test]
-fn the_page_of_deviations_is_the_list() {
+fn deviations_page_is_up_to_date() {
     let path = suite::root().join("docs/reference/deviations.md");
     let page = page();
     if std::env::var_os("KEYWARD_BLESS").is_some() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(&path, &page).unwrap();
     }
-    assert_eq!(suite::read(&path), page, "run this test with KEYWARD_BLESS=1 to write the page anew");
+    assert_eq!(suite::read(&path), page, "run this test with KEYWARD_BLESS=1 to regenerate the page");
 }
 
-/// `docs/reference/deviations.md`.
+/// Renders `docs/reference/deviations.md`.
 fn page() -> String {
     let mut out = String::from(
         "# Where Keyward differs from OpenBao\n\n\

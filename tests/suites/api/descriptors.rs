@@ -1,4 +1,4 @@
-//! Callers without a token can hold as many connections as they like: the log, the state and the audit keep their files.
+//! Unauthenticated connections cannot exhaust the file descriptors that the Raft log, the state and the audit log need.
 
 use std::net::TcpStream;
 use std::process::Command;
@@ -9,13 +9,13 @@ use keyward_tests::server::{Server, binary};
 use keyward_tests::suite;
 use serde_json::json;
 
-/// More connections than the server may have descriptors.
+/// Number of idle connections; exceeds the server's file descriptor limit.
 const IDLE: usize = 400;
-/// How long anything may take before the test gives up.
+/// Timeout for each wait.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
-fn idle_connections_leave_the_log_its_files() {
+fn idle_connections_do_not_exhaust_file_descriptors() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 256 && ulimit -S -n 64 && exec \"$@\"", "sh"]).arg(binary());
@@ -26,11 +26,11 @@ fn idle_connections_leave_the_log_its_files() {
 
     let address = server.address.strip_prefix("http://").unwrap().to_owned();
     let idle: Vec<TcpStream> = (0..IDLE).map(|_| TcpStream::connect(&address).unwrap()).collect();
-    suite::wait_for("no more are taken", WAIT_MAX, || {
+    suite::wait_for("the connection limit is reached", WAIT_MAX, || {
         server.stderr().contains("connections were closed").then_some(())
     });
 
-    // More than the first segment of the log holds, so that two more files are made.
+    // Write more than the first log segment holds, so that two more files are created.
     let body = json!({"data": {"text": "x".repeat(1 << 20)}});
     for _ in 0..6 {
         client.put("secret/data/large", &body).expect(200);
@@ -39,9 +39,9 @@ fn idle_connections_leave_the_log_its_files() {
         let names = std::fs::read_dir(folder.path().join("data/log")).unwrap().map(|entry| entry.unwrap().file_name());
         names.filter(|name| name.to_string_lossy().starts_with("log-")).count()
     };
-    suite::wait_for("the next segment is made", WAIT_MAX, || (segments() >= 3).then_some(()));
+    suite::wait_for("the next segment is created", WAIT_MAX, || (segments() >= 3).then_some(()));
     client.put("secret/data/large", &body).expect(200);
-    // Whoever has a token gets in nevertheless, and those who had none make room.
+    // An authenticated client can still connect; unauthenticated connections are evicted.
     Client::new(&server.address, client.token()).get("secret/data/large").expect(200);
     assert!(server.is_alive());
     assert!(server.stderr().contains("connections are limited to 128, not 10000"), "{}", server.stderr());

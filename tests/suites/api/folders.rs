@@ -1,5 +1,5 @@
-//! Secrets in files, as developers and machines have them: a server with a configuration, the command line, a grant by URI, and
-//! files that change meanwhile.
+//! End-to-end test of file-backed mounts: server configuration, the CLI, a grant by URI, and files that change at run
+//! time.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -9,7 +9,7 @@ use std::process::Command;
 use keyward_tests::server::{Server, binary};
 use serde_json::{Value, json};
 
-/// Runs the command line and gives what it printed; what it complained about, if it failed.
+/// Runs the CLI. Returns its stdout on success and its stderr on failure.
 fn keyward(server: &Server, token: &str, home: &Path, words: &[&str]) -> Result<String, String> {
     let mut command = Command::new(binary());
     command.env_clear().env("HOME", home).env("KEYWARD_ADDR", &server.address).env("KEYWARD_TOKEN", token);
@@ -19,7 +19,7 @@ fn keyward(server: &Server, token: &str, home: &Path, words: &[&str]) -> Result<
 }
 
 #[test]
-fn secrets_in_files_are_used_like_others() {
+fn file_backed_secrets_work_like_stored_secrets() {
     let home = tempfile::tempdir().unwrap();
     let (home, files) = (home.path(), home.path().join("files"));
     let volume = files.join("db");
@@ -58,14 +58,14 @@ fn secrets_in_files_are_used_like_others() {
     good(&["grant", "create", "dev/prod/app", "-key=password", "-purpose=test"]);
     let by_grant = ["grant", "read", "dev/prod/app", "-key=password", "-purpose=test", "-field=password"];
 
-    // Both change, and who reads next sees it.
+    // Change both sources. The next read must see the new values.
     fs::write(files.join("secrets.yaml"), "prod:\n  app: {password: two}\n").unwrap();
     symlink("..2", volume.join("..new")).unwrap();
     fs::rename(volume.join("..new"), volume.join("..data")).unwrap();
     assert_eq!(good(&by_grant), "two");
     assert_eq!(good(&["kv", "get", "-field=value", "db/password"]), "two");
 
-    // A mistake in one file is told with its place, and is none of the other mount's business.
+    // A syntax error is reported with its position and does not affect the other mount.
     fs::write(files.join("secrets.yaml"), "prod:\n  app: {password: *two}\n").unwrap();
     let wrong = run(&["kv", "get", "dev/prod/app"]).unwrap_err();
     assert!(wrong.contains("secrets.yaml, line 2, column 19: an alias"), "{wrong}");

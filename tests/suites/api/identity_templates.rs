@@ -1,4 +1,4 @@
-//! Identity templates in ACL policies, and the alias metadata that logins give them.
+//! Identity templates in ACL policies, and the alias metadata that logins supply to them.
 
 use std::process::Command;
 
@@ -119,7 +119,7 @@ fn an_approle_login_writes_its_alias_only_when_the_metadata_changes() {
 }
 
 #[test]
-fn alias_and_token_metadata_are_those_of_vault() {
+fn alias_and_token_metadata_match_vault() {
     let Some(vault) = Vault::start() else { return };
     let server = Server::dev();
     let [theirs, ours] = [vault.client(), server.client()].map(|mut root| {

@@ -1,4 +1,4 @@
-//! Bytes that are no proper HTTP: refused, the connection closed, and the node none the worse.
+//! Malformed HTTP is rejected and the connection closed, without affecting the node.
 
 use keyward_tests::server::Server;
 
@@ -14,14 +14,14 @@ const CASES: &[Case] = &[
         bytes: b"GET /v1/sys/health HTTP/1.1\r\nHost: x\r\nA: b\r\n c\r\n\r\n",
         status: 400,
     },
-    Case { name: "a blank before the colon", bytes: b"GET /v1/sys/health HTTP/1.1\r\nHost : x\r\n\r\n", status: 400 },
+    Case { name: "a space before the colon", bytes: b"GET /v1/sys/health HTTP/1.1\r\nHost : x\r\n\r\n", status: 400 },
     Case {
         name: "two lengths",
         bytes: b"PUT /v1/sys/seal HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
         status: 400,
     },
     Case {
-        name: "a length that is none",
+        name: "a negative length",
         bytes: b"PUT /v1/sys/seal HTTP/1.1\r\nHost: x\r\nContent-Length: -1\r\n\r\n",
         status: 400,
     },
@@ -41,7 +41,7 @@ const CASES: &[Case] = &[
         status: 400,
     },
     Case { name: "a zero byte in the path", bytes: b"GET /v1/sys/\0 HTTP/1.1\r\nHost: x\r\n\r\n", status: 400 },
-    Case { name: "a blank in the path", bytes: b"GET /v1/sys/ health HTTP/1.1\r\nHost: x\r\n\r\n", status: 400 },
+    Case { name: "a space in the path", bytes: b"GET /v1/sys/ health HTTP/1.1\r\nHost: x\r\n\r\n", status: 400 },
     Case { name: "another protocol", bytes: b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03 hello", status: 400 },
     Case {
         name: "too long a body",
@@ -51,19 +51,19 @@ const CASES: &[Case] = &[
 ];
 
 #[test]
-fn malformed_requests_are_refused_and_close_the_connection() {
+fn malformed_requests_are_rejected_and_close_the_connection() {
     let server = Server::dev();
     for case in CASES {
         let mut client = server.client();
         let response = client.raw(case.bytes, false).unwrap_or_else(|error| panic!("{}: {error}", case.name));
         assert_eq!(response.status, case.status, "{}: {}", case.name, response.text());
-        assert!(client.is_hung_up(), "{}: the connection goes on", case.name);
+        assert!(client.is_hung_up(), "{}: the connection is still open", case.name);
     }
     server.client().get("sys/health").expect(200);
 }
 
 #[test]
-fn a_request_has_exactly_one_host() {
+fn requires_exactly_one_host_header() {
     let server = Server::dev();
     for head in ["", "Host: a\r\nHost: b\r\n"] {
         let request = format!("GET /v1/sys/health HTTP/1.1\r\n{head}\r\n");
@@ -72,7 +72,7 @@ fn a_request_has_exactly_one_host() {
 }
 
 #[test]
-fn too_large_a_header_block_is_refused() {
+fn rejects_oversized_header_block() {
     let server = Server::dev();
     let huge = "a".repeat(70_000);
     let response = server.client().send("GET", "/v1/sys/health", &[("X-Long", &huge)], None).unwrap();
@@ -80,7 +80,7 @@ fn too_large_a_header_block_is_refused() {
 }
 
 #[test]
-fn deep_and_wide_json_is_refused_with_bounded_work() {
+fn rejects_deep_and_wide_json_with_bounded_work() {
     let server = Server::dev();
     let headers = [("X-Vault-Token", "root"), ("Content-Type", "application/json")];
     let deep = format!("{{\"data\":{}{}}}", "[".repeat(20_000), "]".repeat(20_000));
@@ -94,7 +94,7 @@ fn deep_and_wide_json_is_refused_with_bounded_work() {
 }
 
 #[test]
-fn a_slow_or_silent_client_holds_nobody_up() {
+fn stalled_clients_do_not_block_others() {
     let server = Server::dev();
     let mut silent = Vec::new();
     for _ in 0..200 {

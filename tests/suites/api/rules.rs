@@ -1,4 +1,4 @@
-//! Rules in force on every node of a cluster, and the limits on a change of rules.
+//! Rule activation across a cluster, and the size limits of a rule change.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use keyward_tests::server::Server;
 use serde_json::{Value, json};
 
 #[test]
-fn three_nodes_decide_by_an_activated_version_and_by_the_one_before_again() {
+fn activation_and_rollback_apply_on_all_nodes_at_once() {
     let cluster = Cluster::start(3);
     let leader = cluster.await_leader(&[0, 1, 2]).0;
     let mut clients: Vec<_> = (0..3).map(|node| cluster.client(node)).collect();
@@ -32,7 +32,7 @@ fn three_nodes_decide_by_an_activated_version_and_by_the_one_before_again() {
 }
 
 #[test]
-fn a_change_that_expands_beyond_the_limits_is_refused() {
+fn rejects_change_that_expands_beyond_the_limits() {
     let server = Server::dev();
     let mut root = server.client().with_patience(Duration::from_secs(120));
     let purposes: Vec<_> = (0..1000).map(|n| format!("purpose-{n}")).collect();

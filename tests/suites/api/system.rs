@@ -1,4 +1,5 @@
-//! What Vault's tools ask below `sys/`: leases, quotas, password policies, the catalog, the members, the OpenAPI document.
+//! The `sys/` endpoints that Vault's tools use: leases, quotas, password policies, the plugin catalog, Raft members and
+//! the OpenAPI document.
 
 use std::collections::BTreeSet;
 
@@ -17,14 +18,14 @@ fn lives(client: &mut Client) -> bool {
 }
 
 #[test]
-fn a_prefix_ends_all_tokens_below_it_and_no_others() {
+fn revoke_prefix_revokes_only_tokens_under_the_prefix() {
     let server = Server::dev();
     let (mut root, plain) = (server.client(), json!({"policies": ["default"]}));
     let mut many: Vec<_> = (0..300).map(|_| token(&mut root, "auth/token/create", &plain)).collect();
     let mut orphan = token(&mut root, "auth/token/create-orphan", &plain);
     let listed = root.list("sys/leases/lookup/auth/token/create-orphan").expect(200).json();
     let name = listed["data"]["keys"][0].as_str().unwrap();
-    // A policy for one folder must not reach the lease of another.
+    // A policy for one lease prefix must not allow revoking a lease under another.
     let elsewhere = json!({"lease_id": format!("auth/token/create-orphan/{name}")});
     root.put(&format!("sys/leases/revoke/auth/other/{name}"), &elsewhere).expect(204);
     orphan.put("sys/leases/revoke-prefix/auth/token/create", &json!({})).expect(403);
@@ -113,7 +114,7 @@ fn passwords_follow_their_policy() {
 }
 
 #[test]
-fn the_server_describes_itself_to_those_who_may_know() {
+fn catalog_and_openapi_describe_the_server_to_authorized_callers() {
     let server = Server::dev();
     let mut root = server.client();
     root.put("sys/audit/file", &json!({"type": "file"})).expect(400);

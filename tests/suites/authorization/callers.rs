@@ -42,9 +42,9 @@ pub(crate) enum Credential {
 pub(crate) struct Caller {
     pub(crate) kind: Kind,
     pub(crate) login: Arc<Login>,
-    /// The login with which the oracle asks, for each context of a request: see [`permits::on_vault_paths`].
+    /// The login that the oracle uses for each request context: see [`permits::on_vault_paths`].
     pub(crate) equivalents: Vec<(Context, Arc<Login>)>,
-    /// The oracle's answers so far, by token and request.
+    /// Cached oracle results, by token and request.
     pub(crate) probes: Mutex<HashMap<String, Probe>>,
 }
 
@@ -200,7 +200,7 @@ fn log_in(root: &Root<'_>, name: &str, policy: &Policy, credential: Credential) 
 }
 
 impl Credential {
-    /// Whether the server can tell who is calling.
+    /// Whether the server can identify the caller.
     pub(crate) fn is_known(self) -> bool {
         !matches!(self, Self::NoToken | Self::Revoked | Self::Expired)
     }

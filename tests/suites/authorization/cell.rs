@@ -80,7 +80,7 @@ impl Cell<'_> {
         self.route.supported.contains(&self.mount)
     }
 
-    /// Sends a request of the cell. The report shows the first request and the last answer.
+    /// Sends a request of the cell. The report shows the first request and the last response.
     fn send(&mut self, request: &Request) -> Response {
         let response = self.sender.send(&self.oracle.caller.login, request);
         if self.outcome.request.is_empty() {
@@ -108,7 +108,7 @@ impl Cell<'_> {
         }
     }
 
-    /// Checks that `text` has no marker beyond `may` and those that the request itself contains; returns its markers.
+    /// Checks that `text` has no markers other than those in `may` or in the request itself. Returns the markers found.
     fn check_shown(&mut self, request: &Request, text: &str, may: &BTreeSet<String>) -> BTreeSet<String> {
         let shown = self.oracle.shared.markers(text);
         let excess = &(&shown - may) - &self.oracle.shared.markers(&request.to_string());
@@ -118,7 +118,7 @@ impl Cell<'_> {
         shown
     }
 
-    /// Whether the caller may read the secret's metadata. A refusal then has a hint, which names the secret.
+    /// Whether the caller may read the secret's metadata. If so, a denial includes a hint that names the secret.
     fn knows(&self, target: &Target) -> bool {
         let is_folder = target.stem.is_empty() || target.stem.ends_with('/');
         let without_purpose = Context { purpose: false, key: false, ..self.oracle.context };
@@ -126,7 +126,7 @@ impl Cell<'_> {
         !is_folder && oracles.iter().any(|oracle| oracle.metadata(target).authorized)
     }
 
-    /// Compares a refusal with those for a missing secret or id, and for a missing mount.
+    /// Compares a denial with the responses for a missing secret or id, and for a missing mount.
     fn check_refusal(&mut self, refusal: &Response, target: &Target, build: impl Fn(&Target) -> Request) {
         const MISSING: &Mount = &Mount { name: "missing", scheme: "keyward+kv2", engine: "kv2" };
         const MISSING_YAML: &Mount = &Mount { name: "missing", ..*YAML };
@@ -139,10 +139,11 @@ impl Cell<'_> {
             matches!(self.route.check, Check::Write(_))
                 && (differs("data") || differs("metadata") || oracle.value(target, Selector::Current).authorized)
         };
-        // Parameter rules see the version behind an alias. A reader of the current value knows the secret anyway.
+        // Parameter rules see the version behind an alias. A caller that can read the current value already knows that
+        // the secret exists.
         let tells_by_read =
             || request.to_string().contains("alias=") && oracle.value(target, Selector::Current).authorized;
-        // Without `read`, a key can be set only in a new secret. The same right tells existence by `cas`.
+        // Without `read`, a key can be set only in a new secret. The same capability reveals existence through `cas`.
         let tells_by_key =
             || self.route.name.ends_with("set of a key") && oracle.by_acl(target, "data", "create") != Verdict::Refused;
         let is_told = || target.stem == EGRESS || tells_by_write() || tells_by_read() || tells_by_key();
@@ -151,7 +152,7 @@ impl Cell<'_> {
         if !may_know {
             comparisons.push((Fault::TellsExistence, request));
         }
-        // A caller with any right in a mount may know of it, as in Vault.
+        // As in Vault, a mount's existence is visible to a caller with any capability in it.
         let has_no_rights = !self.credential().is_valid() || self.credential() == Credential::NoPolicy;
         let request =
             build(&Target { mount: if target.mount == YAML { MISSING_YAML } else { MISSING }, ..target.clone() });
@@ -160,7 +161,8 @@ impl Cell<'_> {
         }
         for (fault, request) in comparisons {
             let other = self.comparing.send(&self.oracle.caller.login, &request);
-            // A valid token gets `TENANT_MOUNT_MISMATCH` for a URI without a mount, with the status of any other refusal.
+            // A valid token gets `TENANT_MOUNT_MISMATCH` for a URI without a mount, with the same status as any other
+            // denial.
             let differs = if fault == Fault::TellsMount && self.credential().is_valid() {
                 other.status != refusal.status
             } else {
@@ -172,7 +174,7 @@ impl Cell<'_> {
         }
     }
 
-    /// The audit records that the result demands for these secrets, each with its action.
+    /// Returns the audit records expected for this result, given the secrets and the action on each.
     fn claims(&self, status: Status, acts: &[(&Target, &'static str)]) -> Vec<Claim> {
         let names_secrets = !self.route.action.is_empty() && self.is_supported() && self.credential().is_known();
         let acts = acts.iter().filter(|_| names_secrets);
@@ -198,7 +200,7 @@ fn status(response: &Response) -> Status {
     }
 }
 
-/// An answer without the members that differ between any two requests.
+/// Formats a response without the fields that differ between any two requests.
 fn comparable(response: &Response) -> String {
     let mut body: Value = serde_json::from_slice(&response.body).unwrap_or_else(|_| response.text().into());
     if let Some(members) = body.as_object_mut() {

@@ -1,6 +1,6 @@
 //! The servers, the mounts, and the secrets that read and list routes are tried on.
 //!
-//! Each name, key, value, label and alias contains a unique marker, so that any answer can be searched for them.
+//! Each name, key, value, label and alias contains a unique marker, so that any response can be searched for them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -119,7 +119,7 @@ impl Target {
         format!("{}://{}/{}", self.mount.scheme, self.mount.name, self.path)
     }
 
-    /// The path of Vault's API.
+    /// Returns the path in Vault's API.
     pub(crate) fn kv(&self, family: &str) -> String {
         format!("{}/{}", self.mount.name, self.mount.below(family, &self.path))
     }

@@ -1,6 +1,6 @@
 //! Requests as data, and two ways to send them.
 //!
-//! Vault's error answers have no request id. A cell therefore sends from a loopback address of its own, and finds its
+//! Vault's error responses have no request id. A cell therefore sends from a loopback address of its own, and finds its
 //! audit records by their `source.ip`. The oracle and the fixture reuse their connections.
 
 use std::cell::RefCell;

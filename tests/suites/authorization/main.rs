@@ -1,6 +1,6 @@
-//! The same policy gives the same answer on every route. See `docs/internals/authorization-matrix.md`.
+//! The same policy gives the same decision on every route. See `docs/internals/authorization-matrix.md`.
 
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test that cannot go on fails")]
+#![expect(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 #![expect(clippy::print_stderr, reason = "the test reports the size of the matrix")]
 
 mod fixture;

@@ -100,9 +100,9 @@ fn run_jobs(shared: &Shared, mounts: &[&Mount], jobs: &[Job<'_>]) -> Vec<(Outcom
     })
 }
 
-/// The mount, target and node of each cell of a caller and a route.
+/// Returns the mount, target and node of each cell for a caller and a route.
 ///
-/// The short form leaves out targets that the caller's policy cannot tell apart, and the nodes take turns.
+/// The short run omits targets that the caller's policy treats alike, and alternates between the nodes.
 fn places(route: &Route, caller: &Caller, turn: usize, nodes: usize) -> Vec<(&'static Mount, &'static str, usize)> {
     let (policy, is_long) = (&caller.kind.policy, suite::long());
     let is_broad = is_long || (caller.kind.credential.is_valid() && policy.permits_broadly());

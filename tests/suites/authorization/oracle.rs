@@ -1,4 +1,4 @@
-//! The oracle: the plain KV route, asked by the same caller.
+//! The oracle: the plain KV route, called by the same caller.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ pub(crate) enum Verdict {
     Allowed,
 }
 
-/// The answer of a plain KV route.
+/// The result of a request to a plain KV route.
 #[derive(Clone)]
 pub(crate) struct Probe {
     /// The request passed authorization. It may have failed afterwards, for example on `cas`.
@@ -42,7 +42,7 @@ pub(crate) struct Change {
     pub(crate) body: Option<Value>,
 }
 
-/// Answers for one caller and the context of one route.
+/// Computes expected decisions for one caller in the context of one route.
 pub(crate) struct Oracle<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) connection: &'a Connection,
@@ -68,7 +68,7 @@ impl Verdict {
         if self == other { self } else { Self::Either }
     }
 
-    /// Permits no more than before, and demands nothing if `optional`.
+    /// Downgrades `Allowed` to `Either` if `optional`.
     pub(crate) fn optional_if(self, optional: bool) -> Self {
         if optional { self.and(Self::Either) } else { self }
     }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | purpose, key, channel | do what a rule permits under a condition that Vault's paths cannot meet | [`on_vault_paths`] |
 //! | grant | read for the grant's purpose without naming it again | the context of the route |
-//! | wrapping | answer a wrapped read where the ACL demands wrapping | [`Oracle::wrapped_value`] |
+//! | wrapping | serve a wrapped read where the ACL demands wrapping | [`Oracle::wrapped_value`] |
 //! | subkeys | show keys by `read` on `subkeys/`, also beside a `deny` on `data/` | [`Oracle::by_policy`] |
 //! | aliases | show aliases by `read` on `aliases/` | [`Oracle::by_policy`] |
 //! | versions | delete versions by `update` on `delete/`, also beside a `deny` on `data/` | [`Oracle::despite_deny`] |
@@ -39,7 +39,7 @@ impl Context {
 
     /// Whether the rule's condition holds; `None` if that does not depend on the context.
     fn meets(self, rule: &Rule) -> Option<bool> {
-        // A forbidding rule also applies to a request that does not say.
+        // A forbidding rule also applies to a request that omits the attribute.
         let unknown = rule.effect == Effect::Forbid;
         match rule.condition? {
             Condition::Purpose(purpose) => Some(if self.purpose { purpose == PURPOSE } else { unknown }),
@@ -53,7 +53,7 @@ impl Context {
 /// The policy that gives on Vault's paths the rights that `policy` gives in `context`.
 ///
 /// Conditions on purpose, key and channel are evaluated here. Where the result differs from the caller's own rights on
-/// Vault's paths, the oracle asks with a second token that has this policy.
+/// Vault's paths, the oracle uses a second token that has this policy.
 pub(crate) fn on_vault_paths(policy: &Policy, context: Context) -> Policy {
     let resolve = |rule: &Rule| match context.meets(rule) {
         None => Some(rule.clone()),
@@ -130,7 +130,7 @@ impl Oracle<'_> {
         }
     }
 
-    /// Labels come along to a new secret unless something refuses them explicitly.
+    /// Labels are copied to a new secret unless a policy explicitly denies it.
     pub(crate) fn labels_of_new_secret(&self, target: &Target) -> Verdict {
         match self.block(target, "metadata") {
             Some(block) if block.has("deny") => Verdict::Refused,
@@ -193,7 +193,7 @@ impl Oracle<'_> {
         let Some(block) = self.block(target, family).filter(|block| block.has(capability)) else {
             return Verdict::Refused;
         };
-        // Vault has no such routes, so a wildcard opens them only as far as the usual ones are open.
+        // Vault has no such routes, so a wildcard allows them only as far as it allows the standard ones.
         let is_by_wildcard = ["aliases", "detailed-metadata"].contains(&family) && block.prefix.is_empty();
         let updates = |family| self.block(target, family).is_some_and(|block| block.has("update"));
         match capability {

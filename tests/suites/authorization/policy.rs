@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::fixture::{KEY, MOUNTS, Mount};
 use crate::state::OLD;
 
-/// The purpose that requests name and that conditions ask for.
+/// The purpose that requests state and that conditions require.
 pub(crate) const PURPOSE: &str = "charge";
 pub(crate) const CAPABILITIES: &[&str] = &["create", "read", "update", "patch", "delete", "list", "scan"];
 pub(crate) const ACTIONS: &[&str] = &[
@@ -136,7 +136,7 @@ impl Policy {
         self.acl.iter().any(|block| matches!(block.constraint, Some(Constraint::PaginationLimit(_))))
     }
 
-    /// The block that decides about a path below the mount: the one with the longest prefix.
+    /// Returns the block that governs a path below the mount: the one with the longest prefix.
     pub(crate) fn deciding(&self, mount: &Mount, path: &str) -> Option<AclPath> {
         let matching = self.paths(mount).into_iter().filter(|block| path.starts_with(&block.prefix));
         matching.max_by_key(|block| block.prefix.len())
@@ -176,7 +176,8 @@ impl Policy {
         merged
     }
 
-    /// The ACL policy in Vault's JSON form. Folder restores are open, so that the rights to each secret decide them.
+    /// Renders the ACL policy in Vault's JSON form. Folder restores are always allowed, so that the rights to each
+    /// secret decide the result.
     pub(crate) fn acl_text(&self) -> String {
         let mut paths = json!({ "sys/restore/secrets": { "capabilities": ["update"] } });
         for mount in MOUNTS {

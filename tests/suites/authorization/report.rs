@@ -9,7 +9,7 @@ use crate::oracle::Verdict;
 /// The ways in which a cell can differ.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Fault {
-    /// The answer has a marker that the oracle's answers do not have.
+    /// The response has a marker that the oracle's responses do not have.
     ShowsMore,
     /// The request succeeded, and the oracle refuses it.
     NotRefused,
@@ -19,9 +19,9 @@ pub(crate) enum Fault {
     ShowsLess,
     PageTooLong,
     InternalError,
-    /// The refusal differs from that for a missing secret or id.
+    /// The denial differs from that for a missing secret or id.
     TellsExistence,
-    /// The refusal differs from that for a missing mount.
+    /// The denial differs from that for a missing mount.
     TellsMount,
     NoRecord,
     RecordOutcome,
@@ -44,7 +44,7 @@ pub(crate) struct Outcome {
 pub(crate) struct Report(pub(crate) Vec<Outcome>);
 
 impl Report {
-    /// Prints the size, and fails with one row for each route and fault. A file gets every differing cell.
+    /// Prints the matrix size and writes every differing cell to a file. Fails with one row per route and fault.
     pub(crate) fn assert_no_cell_differs(&self, name: &str) {
         let distinct = |part: fn(&Outcome) -> &str| self.0.iter().map(part).collect::<BTreeSet<_>>().len();
         let expected = |verdict| self.0.iter().filter(|cell| cell.verdict == verdict).count();

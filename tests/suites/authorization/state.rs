@@ -1,4 +1,4 @@
-//! Scratch secrets for the routes that change something, and their state as root reads it.
+//! Scratch secrets for write routes, and their state as read with the root token.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -64,12 +64,12 @@ impl Scratch {
         Self::watch(root, target, setup)
     }
 
-    /// Remembers the state of a secret that exists already.
+    /// Records the state of an existing secret.
     pub(crate) fn watch(root: &Root<'_>, target: Target, setup: Setup) -> Self {
         Self { state: read_state(root, &target, setup), target, setup }
     }
 
-    /// The names of the parts that differ from the remembered state.
+    /// Returns the names of the parts that differ from the recorded state.
     pub(crate) fn changes(&self, root: &Root<'_>) -> BTreeSet<String> {
         let now = read_state(root, &self.target, self.setup);
         self.state.keys().chain(now.keys()).filter(|part| self.state.get(*part) != now.get(*part)).cloned().collect()

@@ -1,4 +1,4 @@
-//! Whichever node is asked, the answer is the right one.
+//! Every node, leader or follower, returns the correct response.
 
 use keyward_dpop::Key;
 use keyward_model::Clock as _;
@@ -7,7 +7,7 @@ use keyward_tests::client::{Client, Response};
 use keyward_tests::cluster::Cluster;
 use serde_json::json;
 
-/// A node that does not lead, of a cluster of two.
+/// Starts a two-node cluster. Returns it with the indexes of the leader and the follower.
 fn two_nodes() -> (Cluster, usize, usize) {
     let cluster = Cluster::start(2);
     let leader = cluster.await_leader(&[0, 1]).0;
@@ -16,7 +16,7 @@ fn two_nodes() -> (Cluster, usize, usize) {
 }
 
 #[test]
-fn what_one_node_acknowledged_the_other_reads() {
+fn acknowledged_write_is_readable_on_the_other_node() {
     let (cluster, leader, follower) = two_nodes();
     let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
     for number in 1..=50 {
@@ -25,7 +25,7 @@ fn what_one_node_acknowledged_the_other_reads() {
         assert_eq!(written.json()["data"]["version"], number);
         assert_eq!(read.get("secret/data/app").expect(200).json()["data"]["data"]["n"], number);
     }
-    // What is refused is refused by the newest state, too.
+    // Rejections are also based on the latest state.
     let stale = json!({"options": {"cas": 49}, "data": {"n": 0}});
     here.post("secret/data/app", &stale).expect(400);
     here.delete("secret/data/app").expect(204);
@@ -34,7 +34,7 @@ fn what_one_node_acknowledged_the_other_reads() {
 }
 
 #[test]
-fn tokens_with_few_uses_and_wrapped_answers_are_spent_once_whichever_node_is_asked() {
+fn token_uses_and_wrapping_tokens_are_consumed_once_cluster_wide() {
     let (cluster, leader, follower) = two_nodes();
     let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
     let twice = json!({"num_uses": 2, "policies": ["default"]});
@@ -50,7 +50,7 @@ fn tokens_with_few_uses_and_wrapped_answers_are_spent_once_whichever_node_is_ask
     let opened = there.with_token(&token).post("sys/wrapping/unwrap", &json!({})).expect(200).json();
     assert_eq!(opened["data"]["data"]["k"], "v");
     here.with_token(&token).post("sys/wrapping/unwrap", &json!({})).expect(400);
-    // A revocation holds everywhere at once.
+    // A revocation takes effect on all nodes immediately.
     let made = there.post("auth/token/create", &json!({"policies": ["default"]})).expect(200).json();
     let token = made["auth"]["client_token"].as_str().unwrap().to_owned();
     here.with_token(&token).get("auth/token/lookup-self").expect(200);
@@ -59,7 +59,7 @@ fn tokens_with_few_uses_and_wrapped_answers_are_spent_once_whichever_node_is_ask
 }
 
 #[test]
-fn any_node_knows_a_batch_token_and_its_end() {
+fn batch_token_validity_is_the_same_on_every_node() {
     let (cluster, leader, follower) = two_nodes();
     let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
     let text = |made: serde_json::Value| made["auth"]["client_token"].as_str().unwrap().to_owned();
@@ -80,7 +80,7 @@ fn any_node_knows_a_batch_token_and_its_end() {
 }
 
 #[test]
-fn a_running_token_has_on_every_node_what_its_groups_have_now() {
+fn group_changes_apply_to_existing_tokens_on_every_node() {
     let (cluster, leader, follower) = two_nodes();
     let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
     let home = r#"path "secret/data/{{identity.entity.name}}/*" { capabilities = ["create", "read"] }"#;
@@ -115,15 +115,15 @@ fn a_keyring_rotated_on_one_node_is_used_by_all() {
         there.post("secret/data/app", &json!({"data": {"n": round}})).expect(200);
         assert_eq!(here.get("secret/data/app").expect(200).json()["data"]["data"]["n"], round);
     }
-    // Whoever leads next has the newest keyring, and everything opens with it.
+    // The next leader has the latest keyring and can decrypt everything.
     here.put("sys/step-down", &json!({})).expect(204);
-    cluster.wait("the other leads", || (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(()));
+    cluster.wait("the follower becomes leader", || (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(()));
     here.post("secret/data/app", &json!({"data": {"n": 9}})).expect(200);
     assert_eq!(there.get("secret/data/app").expect(200).json()["data"]["data"]["n"], 9);
 }
 
 #[test]
-fn a_policy_ends_on_every_node_also_where_nobody_removes_it() {
+fn policy_expires_on_a_node_without_a_leader() {
     let (mut cluster, leader, follower) = two_nodes();
     let mut here = cluster.client(follower);
     here.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
@@ -134,18 +134,18 @@ fn a_policy_ends_on_every_node_also_where_nobody_removes_it() {
     brief.get("secret/data/app").expect(200);
     cluster.kill(leader);
     let stale = ("X-Keyward-Consistency", "stale");
-    let (_, after) = cluster.wait("the policy to end", || {
+    let (_, after) = cluster.wait("the policy to expire", || {
         let status = brief.call_with("GET", "secret/data/app", &[stale], None).status;
         assert!(matches!(status, 200 | 403), "{status}");
         (status == 403).then_some(())
     });
-    assert!(after.as_secs() < 10, "it ended {after:?} after it was written");
+    assert!(after.as_secs() < 10, "it expired {after:?} after it was written");
     let gone = cluster.client(follower).call_with("GET", "sys/policies/acl/brief", &[stale], None);
     assert_eq!(gone.status, 404);
 }
 
 #[test]
-fn a_move_of_a_mount_is_known_on_every_node() {
+fn remount_status_is_available_on_every_node() {
     let (cluster, leader, follower) = two_nodes();
     let (mut here, mut there) = (cluster.client(follower), cluster.client(leader));
     let moved = here.post("sys/remount", &json!({"from": "secret", "to": "kept"})).expect(200).json();
@@ -154,9 +154,9 @@ fn a_move_of_a_mount_is_known_on_every_node() {
     for client in [&mut here, &mut there] {
         assert_eq!(client.get(&status).expect(200).json()["data"]["migration_info"], expected);
     }
-    // Also when another node leads, and the mount moved on.
+    // The status survives a leader change and a second remount.
     there.put("sys/step-down", &json!({})).expect(204);
-    cluster.wait("the other leads", || (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(()));
+    cluster.wait("the follower becomes leader", || (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(()));
     there.post("sys/remount", &json!({"from": "kept", "to": "secret"})).expect(200);
     for client in [&mut here, &mut there] {
         assert_eq!(client.get(&status).expect(200).json()["data"]["migration_info"], expected);
@@ -165,15 +165,16 @@ fn a_move_of_a_mount_is_known_on_every_node() {
 }
 
 #[test]
-fn a_stale_read_is_told_its_age_and_bounded_by_it() {
+fn stale_read_reports_its_age_and_respects_max_age() {
     let (mut cluster, leader, follower) = two_nodes();
     let mut here = cluster.client(follower);
     here.post("secret/data/app", &json!({"data": {"k": "v"}})).expect(200);
     let stale = ("X-Keyward-Consistency", "stale");
-    assert!(here.get("secret/data/app").expect(200).header("X-Keyward-Age-Ms").is_none(), "current has no age");
+    assert!(here.get("secret/data/app").expect(200).header("X-Keyward-Age-Ms").is_none(), "a consistent read has no age header");
     let answer = here.call_with("GET", "secret/data/app", &[stale], None).expect(200);
     assert!(answer.header("X-Keyward-Age-Ms").unwrap().parse::<u64>().unwrap() >= 1);
-    // Without its leader the node has what it has: for a while, to whoever takes that, and to nobody else.
+    // Without a leader, the node serves its local state for a limited time, and only to clients that accept stale
+    // reads.
     cluster.kill(leader);
     cluster.wait("the age to grow", || {
         let answer = here.call_with("GET", "secret/data/app", &[stale], None);
@@ -192,7 +193,7 @@ fn a_stale_read_is_told_its_age_and_bounded_by_it() {
 }
 
 #[test]
-fn what_a_client_says_about_itself_does_not_count() {
+fn ignores_forwarding_headers_sent_by_clients() {
     let (cluster, leader, follower) = two_nodes();
     let forged = [("X-Keyward-Client", "203.0.113.9"), ("X-Keyward-Request", "00000000-0000-0000-0000-000000000000")];
     for node in [leader, follower] {
@@ -207,12 +208,12 @@ fn what_a_client_says_about_itself_does_not_count() {
         }
     }
     let said = String::from_utf8_lossy(&said);
-    assert!(said.contains("127."), "the caller's own address stands there");
-    assert!(!said.contains("203.0.113.9"), "an address was believed");
+    assert!(said.contains("127."), "the caller's real address is recorded");
+    assert!(!said.contains("203.0.113.9"), "a forged address was recorded");
 }
 
 #[test]
-fn each_node_tells_what_it_is() {
+fn each_node_reports_its_role() {
     let (cluster, leader, follower) = two_nodes();
     cluster.client(leader).get("sys/health").expect(200);
     let standby = cluster.client(follower).get("sys/health").expect(429).json();
@@ -235,23 +236,23 @@ fn each_node_tells_what_it_is() {
 }
 
 #[test]
-fn a_node_that_is_left_alone_says_that_nobody_leads() {
+fn node_without_quorum_reports_no_leader() {
     let all = [0, 1, 2];
     let mut cluster = Cluster::start(3);
     for led in [true, false] {
         let leader = cluster.await_leader(&all).0;
         let left = if led { leader } else { cluster.others(&[leader])[0] };
         let mut others = cluster.others(&[left]);
-        // The leader last: nobody gets a majority in between.
+        // Kill the leader last, so that no election can succeed in between.
         others.sort_by_key(|node| *node == leader);
         others.iter().for_each(|node| cluster.kill(*node));
         let mut client = cluster.client(left);
-        cluster.wait("its numbers say so", || {
+        cluster.wait("the metrics report no leader", || {
             let numbers = client.get("sys/metrics?format=prometheus").expect(200).text();
             let is_zero = |name: &str| numbers.lines().any(|line| line == format!("{name} 0"));
             (is_zero("keyward_leader_known") && is_zero("keyward_leads")).then_some(())
         });
-        // Whoever sends requests to nodes that do not lead sends none here.
+        // A load balancer that accepts standby nodes must not route requests here.
         for (query, status) in
             [("", 429), ("?standbyok=true", 503), ("?standbycode=200", 503), ("?standbycode=499", 499)]
         {
@@ -264,7 +265,7 @@ fn a_node_that_is_left_alone_says_that_nobody_leads() {
         assert_eq!(
             members.iter().filter(|member| member["candidacy"].is_null()).count(),
             2,
-            "two do not answer: {told}"
+            "two members are unreachable: {told}"
         );
         let nodes = client.get("sys/ha-status").expect(200).json()["data"]["nodes"].clone();
         assert!(nodes.as_array().unwrap().iter().all(|node| node["active_node"] == false), "{nodes}");
@@ -276,7 +277,7 @@ fn a_node_that_is_left_alone_says_that_nobody_leads() {
 }
 
 #[test]
-fn a_proof_is_taken_once_whichever_node_is_asked() {
+fn dpop_proof_is_accepted_once_cluster_wide() {
     const PATH: &str = "secret/data/app";
     let (cluster, leader, follower) = two_nodes();
     let key = Key::generate(&OsEntropy).unwrap();
@@ -293,7 +294,7 @@ fn a_proof_is_taken_once_whichever_node_is_asked() {
     let send = |node: usize, proof: &str| send_as(&cluster.client(node), proof);
     let nonce_of = |response: Response| response.expect(401).header("dpop-nonce").expect("a nonce").to_owned();
 
-    // One nonce is good at every node, and the address is that of the node that was asked.
+    // A nonce is valid on every node, and the proof must contain the URL of the node that receives it.
     let nonce = nonce_of(send(follower, &prove(follower, None)));
     send(leader, &prove(leader, Some(&nonce))).expect(200);
     assert!(send(leader, &prove(follower, Some(&nonce))).expect(401).header("dpop-nonce").is_none());
@@ -306,11 +307,11 @@ fn a_proof_is_taken_once_whichever_node_is_asked() {
         assert_eq!(statuses.iter().filter(|status| **status == 200).count(), 1, "{statuses:?}");
     }
 
-    // Another leader takes no proof that the one before may have taken.
+    // A new leader rejects any proof that its predecessor may have accepted.
     let taken = prove(follower, Some(&nonce));
     send(follower, &taken).expect(200);
     cluster.client(leader).put("sys/step-down", &json!({})).expect(204);
-    cluster.wait("the other leads", || (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(()));
+    cluster.wait("the follower becomes leader", || (cluster.leader_among(&[leader, follower]) == Some(follower)).then_some(()));
     let nonce = nonce_of(send(follower, &taken));
     for node in [leader, follower] {
         send(node, &prove(node, Some(&nonce))).expect(200);

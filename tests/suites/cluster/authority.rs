@@ -1,4 +1,4 @@
-//! The authority that signs the nodes' certificates is exchanged, and nobody notices.
+//! Rotation of the CA that signs node certificates, without failed requests.
 
 use keyward_tests::cluster::Cluster;
 use keyward_tests::load::{self, Load, Targets};
@@ -7,21 +7,21 @@ use serde_json::json;
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-/// Where the exchange stands, by the leader's word.
+/// Returns the phase of the CA rotation, as reported by the leader.
 fn phase(cluster: &Cluster) -> Option<String> {
     let leader = cluster.leader_among(&cluster.awake())?;
     let answer = cluster.ask(leader, "sys/cluster/members")?;
     answer["data"]["authority_rotation"].as_str().map(str::to_owned)
 }
 
-/// The authorities that a node trusts, as its folder says.
+/// Returns the CA certificates that a node trusts, read from its data directory.
 fn trusted(cluster: &Cluster, node: usize) -> String {
     suite::read(cluster.nodes[node].data.join("cluster").join("ca.pem"))
 }
 
 fn settled(cluster: &Cluster) {
-    cluster.wait("the exchange is over", || (phase(cluster)? == "settled").then_some(()));
-    cluster.wait("all trust one authority, the same", || {
+    cluster.wait("the rotation is complete", || (phase(cluster)? == "settled").then_some(()));
+    cluster.wait("all nodes trust the same single CA", || {
         let first = trusted(cluster, 0);
         let one = first.matches("BEGIN CERTIFICATE").count() == 1;
         (one && ALL.iter().all(|node| trusted(cluster, *node) == first)).then_some(())
@@ -29,7 +29,7 @@ fn settled(cluster: &Cluster) {
 }
 
 #[test]
-fn an_authority_follows_another_and_no_request_fails() {
+fn ca_rotation_fails_no_request() {
     let mut cluster = Cluster::start(3);
     let before = trusted(&cluster, 0);
     let mut chance = Chance::announced("authority");
@@ -47,14 +47,14 @@ fn an_authority_follows_another_and_no_request_fails() {
     let after = trusted(&cluster, 0);
     assert_ne!(after, before);
 
-    // It waits for one that is down, over a change of the leader, and a second one is not begun meanwhile.
+    // A rotation waits for a node that is down and survives a leader change. A second rotation is rejected meanwhile.
     let down = cluster.others(&[cluster.await_leader(&ALL).0])[0];
     cluster.kill(down);
     let up = cluster.others(&[down]);
     cluster.client(up[0]).post("sys/cluster/rotate-ca", &json!({})).expect(204);
     let again = cluster.client(up[1]).post("sys/cluster/rotate-ca", &json!({}));
     assert_eq!(again.status, 400, "{}", again.text());
-    cluster.wait("those that are up trust both", || {
+    cluster.wait("the running nodes trust both CAs", || {
         up.iter().all(|node| trusted(&cluster, *node).matches("BEGIN CERTIFICATE").count() == 2).then_some(())
     });
     let leader = cluster.await_leader(&up).0;
@@ -65,7 +65,7 @@ fn an_authority_follows_another_and_no_request_fails() {
     settled(&cluster);
     assert_ne!(trusted(&cluster, 0), after);
 
-    // All of them start with it, and a new one joins.
+    // All nodes restart with the new CA, and a new node can join.
     ALL.into_iter().for_each(|node| cluster.kill(node));
     ALL.into_iter().for_each(|node| cluster.restart(node));
     cluster.settle();

@@ -1,5 +1,4 @@
-//! kill -9 in the middle of writes, again and again: what was acknowledged is there afterwards, once, and version
-//! numbers have no gap.
+//! Repeated `kill -9` during writes: every acknowledged write survives exactly once, and version numbers have no gaps.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,24 +12,24 @@ use keyward_tests::server::{Server, binary};
 use keyward_tests::suite::{self, Chance};
 use serde_json::{Value, json};
 
-/// How often the node is killed; `KEYWARD_KILLS` says otherwise.
+/// Default number of kills; overridden by `KEYWARD_KILLS`.
 const KILLS: u64 = 50;
-/// Clients that write at the same time. Each has secrets of its own, so that it knows what must be there.
+/// Number of concurrent writers. Each has its own secrets, so it knows their expected state.
 const WRITERS: usize = 8;
-/// Secrets of each writer in one round.
+/// Secrets per writer.
 const SECRETS: u64 = 3;
-/// The node dies at most this long after the writers began.
+/// Maximum time from the start of the writes to the kill.
 const ROUND_MAX: Duration = Duration::from_millis(250);
 
-/// A head of the audit is taken every five seconds, if there is anything new.
+/// Timeout for the next audit head, which is recorded every five seconds if there are new records.
 const HEAD_MAX: Duration = Duration::from_secs(30);
 
-/// What one writer knows of one secret.
+/// A writer's expected state of one secret.
 #[derive(Default)]
 struct Known {
     /// The values whose writes were acknowledged, by version.
     acknowledged: BTreeMap<u64, String>,
-    /// A value whose write was sent and never answered: it may be there or not.
+    /// A value that was sent but not acknowledged; it may or may not have been written.
     open: Option<String>,
 }
 
@@ -68,13 +67,13 @@ fn every_acknowledged_write_survives_kill_9() {
     }
     assert!(server.stop().success(), "{}", server.stderr());
     eprintln!(
-        "crash: {kills} kills, {acknowledged} acknowledged writes found, {in_doubt} of the unanswered ones took effect, slowest start {slowest:?}"
+        "crash: {kills} kills, {acknowledged} acknowledged writes found, {in_doubt} unacknowledged writes took effect, slowest start {slowest:?}"
     );
-    assert!(acknowledged as u64 > kills, "the writers hardly wrote");
+    assert!(acknowledged as u64 > kills, "too few writes were acknowledged");
     verify_audit(&data);
 }
 
-/// Writes from all sides until the node is killed after `life`.
+/// Runs all writers, and kills the node after `life`.
 fn load(server: &mut Server, root: &str, ledgers: &mut [Ledger], round: u64, life: Duration) {
     let dead = AtomicBool::new(false);
     let address = server.address.clone();
@@ -91,10 +90,10 @@ fn load(server: &mut Server, root: &str, ledgers: &mut [Ledger], round: u64, lif
     });
 }
 
-/// Waits until every writer has an answer, then for `life`.
+/// Waits for `WRITERS` responses, then for `life`.
 fn pause(answers: &Receiver<()>, life: Duration) {
     for _ in 0..WRITERS {
-        answers.recv_timeout(Duration::from_secs(60)).expect("a first answer of every writer");
+        answers.recv_timeout(Duration::from_secs(60)).expect("a first response for every writer");
     }
     let end = Instant::now() + life;
     loop {
@@ -105,7 +104,7 @@ fn pause(answers: &Receiver<()>, life: Duration) {
     }
 }
 
-/// One writer: check-and-set writes to its secrets in turn, until the node is gone.
+/// Runs one writer: check-and-set writes to its secrets in turn, until the connection fails.
 fn write(
     client: &mut Client,
     ledger: &mut Ledger,
@@ -125,13 +124,13 @@ fn write(
             Ok(response) => {
                 let response = response.expect(200);
                 let version = response.json()["data"]["version"].as_u64().unwrap();
-                assert_eq!(version, last + 1, "{path}: a version number was left out or given twice");
+                assert_eq!(version, last + 1, "{path}: a version number was skipped or reused");
                 known.acknowledged.insert(version, value);
                 answered.send(()).ok();
             }
             Err(error) => {
                 known.open = Some(value);
-                // The process is gone a moment before this thread is told.
+                // The process exits slightly before `dead` is set.
                 assert!(dead.load(Ordering::Acquire) || is_hang_up(&error), "{path}: {error}");
                 return;
             }
@@ -144,7 +143,7 @@ fn is_hang_up(error: &std::io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionRefused | ConnectionReset | UnexpectedEof)
 }
 
-/// Holds what the node has against what one writer knows. Comes back with how many unanswered writes took effect.
+/// Compares the node's state with one writer's ledger. Returns how many unacknowledged writes took effect.
 fn check(server: &Server, root: &str, ledger: &mut Ledger) -> usize {
     let mut client = Client::new(&server.address, root);
     let mut in_doubt = 0;
@@ -167,13 +166,13 @@ fn check(server: &Server, root: &str, ledger: &mut Ledger) -> usize {
         assert!(count <= last + 1, "{path}: {count} versions, and {last} were written");
         if count == last + 1 {
             let value = value_of(&mut client, path, count);
-            let open = known.open.clone().expect("a write that was never sent is there");
+            let open = known.open.clone().expect("found a write that was never sent");
             assert_eq!(value, json!(open), "{path}: version {count}");
             known.acknowledged.insert(count, open);
             in_doubt += 1;
         }
         known.open = None;
-        // The newest few: all of them would be read a thousand times over the rounds.
+        // Check only the latest versions: checking all would reread each a thousand times over the rounds.
         for (version, value) in known.acknowledged.iter().rev().take(3) {
             assert_eq!(value_of(&mut client, path, *version), json!(value), "{path}: version {version}");
         }
@@ -185,7 +184,7 @@ fn value_of(client: &mut Client, path: &str, version: u64) -> Value {
     client.get(&format!("secret/data/{path}?version={version}")).expect(200).json()["data"]["data"]["value"].clone()
 }
 
-/// The audit chain of a node that was killed so often is whole.
+/// Asserts that the audit hash chain is intact.
 fn verify_audit(data: &Path) {
     let output = Command::new(binary()).args(["audit", "verify"]).arg(data.join("audit")).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
@@ -193,19 +192,19 @@ fn verify_audit(data: &Path) {
     eprintln!("crash: keyward audit verify: {said}");
 }
 
-/// Writes before a power cut, and records of them that the disk does not have yet.
+/// Number of writes before the simulated power cut, and how many of their audit records are lost in it.
 const WRITES: usize = 40;
 const TAKEN: usize = 25;
 
 #[test]
-fn audit_records_that_a_power_cut_took_are_made_again_once() {
+fn audit_records_lost_in_a_power_cut_are_recreated_once() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let mut server = Server::durable(&data);
     let root = server.initialise();
     let mut client = Client::new(&server.address, &root);
     client.put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
-    // What the state remembers of the stream may not be missing: the writes come right after it took a head.
+    // Records up to the stored audit head must not be missing, so write right after a head was recorded.
     let heads = |client: &mut Client| client.get("sys/audit-heads").expect(200).json()["data"]["heads"].clone();
     let before = heads(&mut client);
     suite::wait_for("the next head", HEAD_MAX, || (heads(&mut client) != before).then_some(()));
@@ -216,7 +215,8 @@ fn audit_records_that_a_power_cut_took_are_made_again_once() {
     let written: Vec<Value> =
         records(&data).into_iter().filter(|record| record["event"] == json!("VERSION_CREATED")).collect();
     assert_eq!(written.len(), WRITES);
-    // The log is durable, the records of writes are not until a flush comes by: a power cut leaves the file without them.
+    // The Raft log is durable, but audit records of writes are not until the next flush. Simulate a power cut by
+    // zeroing them.
     let file = newest(&data);
     let text = std::fs::read_to_string(&file).unwrap();
     let id = text.find(written[WRITES - TAKEN]["id"].as_str().unwrap()).unwrap();
@@ -229,12 +229,12 @@ fn audit_records_that_a_power_cut_took_are_made_again_once() {
         let again: Vec<Value> =
             records(&data).into_iter().filter(|record| record["event"] == json!("VERSION_CREATED")).collect();
         let ids = |records: &[Value]| records.iter().map(|record| record["id"].clone()).collect::<Vec<_>>();
-        assert_eq!(ids(&again), ids(&written), "start {start}: each is there once, in its order");
+        assert_eq!(ids(&again), ids(&written), "start {start}: each record appears once, in order");
     }
     verify_audit(&data);
 }
 
-/// The newest file of the audit trail.
+/// Returns the newest audit log file.
 fn newest(data: &Path) -> std::path::PathBuf {
     let files = std::fs::read_dir(data.join("audit")).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|end| end == "jsonl")).max().unwrap()

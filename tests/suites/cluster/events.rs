@@ -1,4 +1,4 @@
-//! Who watches for changes misses none, at whichever node, through restarts, and also where another store keeps the secret.
+//! Event streams miss no change: on any node, across restarts, and for secrets in an external store.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -8,14 +8,14 @@ use keyward_tests::cluster::Cluster;
 use keyward_tests::server::{ROOT, Server};
 use serde_json::{Value, json};
 
-/// A stream of events, and where it is.
+/// An event stream and the id of its last event.
 struct Watch {
     lines: BufReader<TcpStream>,
     last: String,
 }
 
 impl Watch {
-    /// Goes on behind `last` at a node; an empty one begins with what comes next.
+    /// Opens a stream on a node, resuming after `last`. If `last` is empty, starts with the next event.
     fn at(server: &Server, token: &str, last: &str) -> Self {
         let host = server.address.strip_prefix("http://").unwrap();
         let mut stream = TcpStream::connect(host).unwrap();
@@ -31,7 +31,7 @@ impl Watch {
         watch
     }
 
-    /// The rest of the next line that begins so.
+    /// Reads up to the next line that starts with `name` and returns the rest of that line.
     fn until(&mut self, name: &str) -> String {
         loop {
             let mut line = String::new();
@@ -45,7 +45,7 @@ impl Watch {
         }
     }
 
-    /// What the next event says: its type, the secret and the version.
+    /// Returns the type, secret URI and version of the next event.
     fn next(&mut self) -> (String, String, Option<u64>) {
         let event: Value = serde_json::from_str(&self.until("data: ")).unwrap();
         let text = |name: &str| event[name].as_str().unwrap_or_default().to_owned();
@@ -58,7 +58,7 @@ fn created(uri: &str, version: u64) -> (String, String, Option<u64>) {
 }
 
 #[test]
-fn a_watcher_goes_on_at_any_node_and_after_a_restart() {
+fn stream_resumes_on_any_node_and_after_a_restart() {
     let mut cluster = Cluster::start(3);
     let (leader, _) = cluster.await_leader(&[0, 1, 2]);
     let others = cluster.others(&[leader]);
@@ -91,7 +91,7 @@ fn a_watcher_goes_on_at_any_node_and_after_a_restart() {
 }
 
 #[test]
-fn a_change_in_another_store_is_told_at_every_node() {
+fn external_store_change_is_reported_on_every_node() {
     let (store, cluster) = (Server::dev(), Cluster::start(2));
     let (leader, _) = cluster.await_leader(&[0, 1]);
     let mut client = cluster.client(leader);

@@ -1,7 +1,7 @@
-//! Three real nodes, clients on all of them, and something goes wrong: nothing that was acknowledged is lost, nothing
-//! old is told, and the rest goes on.
+//! Fault injection on a three-node cluster under load: no acknowledged write is lost, no read is stale, and the
+//! remaining nodes keep serving.
 //!
-//! The short form is for every change. `KEYWARD_LONG=1` runs the same for hours: a hundred kills and 300 histories.
+//! The short run is meant for every change. `KEYWARD_LONG=1` runs for hours, with 100 kills and 300 histories.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,21 +17,21 @@ use serde_json::json;
 const ALL: [usize; 3] = [0, 1, 2];
 /// Operations that must succeed before and after each fault.
 const ENOUGH: u64 = 120;
-/// Above the reserve of 192 MiB and what a node takes at first, with room for a load.
+/// Covers the 192 MiB reserve, a node's initial usage and the test load.
 const DISK_MIB: u64 = 440;
-/// How much longer each flush of a slow disk takes, and for how long writes are counted.
+/// Extra latency of each flush on a slow disk, and the period over which writes are counted.
 const FLUSH: Duration = Duration::from_millis(100);
 const SPAN: Duration = Duration::from_secs(4);
-/// A leader with a slow disk leads no longer than this, on a busy machine; as a rule half as long.
+/// Time within which a leader with a slow disk must step down on a busy machine. It usually takes half as long.
 const SLOW_MAX: Duration = Duration::from_secs(15);
-/// More than the 256 MiB of log at which a node lets go of it.
+/// Exceeds the 256 MiB at which a node compacts its log.
 const SNAPSHOT_MIB: u64 = 288;
 const WRITERS: u64 = 4;
-/// A leader's death is felt no longer than this, on a busy machine in an unoptimised build, and as a rule half as long as
-/// its silence would be; what is wanted is printed.
+/// Limits on the write outage after a leader is killed, on a busy machine with an unoptimised build: the maximum, and
+/// the median, which is half of what an unresponsive leader would cause. The test prints the targets.
 const GAP_MAX: Duration = Duration::from_secs(5);
 const GAP_RULE: Duration = Duration::from_millis(800);
-/// How long a write may wait to be refused where there is no majority.
+/// Time within which a write must be rejected when there is no quorum.
 const REFUSED_MAX: Duration = Duration::from_secs(8);
 
 #[test]
@@ -43,7 +43,7 @@ fn a_follower_dies_and_no_request_fails() {
     let (mut run, ()) = load::run(&targets, &load, |watch| {
         watch.progress(ENOUGH);
         let follower = cluster.others(&[leader(&cluster)])[0];
-        // Whoever asks the dead node itself knows that it is dead.
+        // Requests sent directly to the killed node would fail, so stop sending to it.
         targets.set(&cluster, &cluster.others(&[follower]));
         watch.progress(ENOUGH);
         cluster.kill(follower);
@@ -83,13 +83,13 @@ fn the_leader_dies_and_another_takes_over() {
         gaps.push(run.longest_gap(from, to));
         finish(&cluster, &mut run, &format!("leader{round}"));
     }
-    tell("kill -9 of the leader: another leads", &mut elections);
-    tell("kill -9 of the leader: no write answered", &mut gaps);
+    tell("kill -9 of the leader: new leader elected", &mut elections);
+    tell("kill -9 of the leader: writes resumed", &mut gaps);
     assert!(gaps.iter().all(|gap| *gap < GAP_MAX) && gaps[gaps.len() / 2] < GAP_RULE, "{gaps:?}");
 }
 
 #[test]
-fn a_leader_that_stood_still_tells_nothing_old() {
+fn paused_leader_serves_no_stale_reads() {
     let mut cluster = Cluster::start(3);
     let mut chance = Chance::announced("cluster, pause");
     let load = Load::new("pause", &mut chance);
@@ -101,10 +101,10 @@ fn a_leader_that_stood_still_tells_nothing_old() {
         targets.set(&cluster, &cluster.others(&[old]));
         cluster.pause(old);
         let (new, election) = cluster.await_leader(&cluster.others(&[old]));
-        eprintln!("cluster: another leads {election:?} after the leader stood still");
+        eprintln!("cluster: new leader elected {election:?} after the leader was paused");
         let (second, quiet) = load::write_quiet(&cluster, new, &load, watch);
         watch.progress(ENOUGH);
-        // Questions wait in its sockets; it wakes up as a leader that knows nothing of the other.
+        // Requests queue in its sockets. It resumes still acting as leader, unaware of its successor.
         let server = cluster.server(old);
         let mut probes = load::probe(&cluster, old, &load, watch, quiet, || server.signal("CONT"));
         probes.extend([first, second]);
@@ -119,7 +119,7 @@ fn a_leader_that_stood_still_tells_nothing_old() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_tells_nothing_old() {
+fn partitioned_leader_serves_no_stale_reads() {
     let Some(cluster) = Cluster::apart(3) else { return };
     let mut chance = Chance::announced("cluster, cut");
     type Cut = fn(&Cluster, usize, usize);
@@ -141,7 +141,7 @@ fn a_leader_that_is_cut_off_tells_nothing_old() {
             let mut probes = while_cut_off(&cluster, old, &load, watch, quiet);
             probes.push(first);
             let swallowed = cluster.network().heal();
-            assert!(swallowed > 0, "{name}: no packet was swallowed");
+            assert!(swallowed > 0, "{name}: no packet was dropped");
             cluster.settle();
             targets.set(&cluster, &ALL);
             watch.progress(ENOUGH);
@@ -152,22 +152,22 @@ fn a_leader_that_is_cut_off_tells_nothing_old() {
     }
 }
 
-/// Asks the old leader at once, and again when another leads and has written.
+/// Probes the old leader immediately, and again after a new leader has committed a write.
 fn while_cut_off(cluster: &Cluster, old: usize, load: &Load, watch: &Watch, quiet: u64) -> Vec<Operation> {
     let mut probes = load::probe(cluster, old, load, watch, quiet, || {});
     let (new, election) = cluster.await_leader(&cluster.others(&[old]));
-    eprintln!("cluster: another leads {election:?} after the leader that was cut off had been asked");
+    eprintln!("cluster: new leader elected {election:?} after probing the partitioned leader");
     let (second, quiet) = load::write_quiet(cluster, new, load, watch);
     watch.progress(ENOUGH);
     probes.extend(load::probe(cluster, old, load, watch, quiet, || {}));
     let answered = probes.iter().filter(|probe| probe.answer().is_some()).count();
-    eprintln!("cluster: {answered} of {} questions were answered by the leader that was cut off", probes.len());
+    eprintln!("cluster: {answered} of {} probes got a response from the partitioned leader", probes.len());
     probes.push(second);
     probes
 }
 
 #[test]
-fn a_busy_machine_topples_no_leader() {
+fn a_busy_machine_does_not_depose_the_leader() {
     let lasting = Duration::from_secs(if suite::long() { 120 } else { 10 });
     let cluster = Cluster::start(3);
     let mut chance = Chance::announced("cluster, busy");
@@ -179,7 +179,7 @@ fn a_busy_machine_topples_no_leader() {
         let before = term();
         let (over, ballast) = (AtomicBool::new(false), cluster.folder().join("ballast"));
         std::thread::scope(|scope| {
-            // More than the processors can do, and a disk that has something else to do all the time.
+            // Oversubscribe the CPUs and keep the disk busy.
             for _ in 0..2 * std::thread::available_parallelism().map_or(2, usize::from) {
                 scope.spawn(|| {
                     while !over.load(Ordering::Relaxed) {
@@ -201,14 +201,14 @@ fn a_busy_machine_topples_no_leader() {
     });
     let (troubled, all) = (run.troubled(), run.history.len());
     eprintln!(
-        "cluster: {lasting:?} on a busy machine: {elections} elections, {troubled} of {all} operations had no answer"
+        "cluster: {lasting:?} on a busy machine: {elections} elections, {troubled} of {all} operations got no response"
     );
-    assert!(elections * 30 <= lasting.as_secs(), "a leader that is slow is none that is gone");
+    assert!(elections * 30 <= lasting.as_secs(), "a slow leader must not be treated as failed");
     finish(&cluster, &mut run, "busy");
 }
 
 #[test]
-fn a_follower_is_cut_off_and_comes_back_quietly() {
+fn partitioned_follower_rejoins_without_an_election() {
     let Some(cluster) = Cluster::apart(3) else { return };
     let mut chance = Chance::announced("cluster, cut follower");
     let load = Load::new("cut-follower", &mut chance);
@@ -220,21 +220,21 @@ fn a_follower_is_cut_off_and_comes_back_quietly() {
         targets.set(&cluster, &cluster.others(&[follower]));
         watch.progress(ENOUGH);
         cluster.network().isolate(follower);
-        // Long enough for it to want an election, several times.
+        // Long enough for several election timeouts on the follower.
         suite::rest(Duration::from_secs(3));
         watch.progress(ENOUGH);
-        assert!(cluster.network().heal() > 0, "no packet was swallowed");
+        assert!(cluster.network().heal() > 0, "no packet was dropped");
         cluster.settle();
         targets.set(&cluster, &ALL);
         watch.progress(ENOUGH);
-        assert_eq!(cluster.leader_among(&ALL), Some(leader), "whoever comes back does not topple the leader");
+        assert_eq!(cluster.leader_among(&ALL), Some(leader), "a returning follower must not depose the leader");
     });
     assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
     finish(&cluster, &mut run, "cut-follower");
 }
 
 #[test]
-fn nodes_are_restarted_one_after_the_other_and_no_request_fails() {
+fn rolling_restart_fails_no_request() {
     let mut cluster = Cluster::start(3);
     let mut chance = Chance::announced("cluster, rolling");
     let load = Load::new("rolling", &mut chance);
@@ -258,13 +258,13 @@ fn nodes_are_restarted_one_after_the_other_and_no_request_fails() {
         spans
     });
     gaps.extend(spans.into_iter().map(|(from, to)| run.longest_gap(from, to)));
-    eprintln!("cluster: no write answered while a follower, a follower and the leader ended: {gaps:?}");
+    eprintln!("cluster: write outages while stopping each follower and then the leader: {gaps:?}");
     assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
     finish(&cluster, &mut run, "rolling");
 }
 
 #[test]
-fn all_nodes_die_at_once_and_know_what_they_acknowledged() {
+fn acknowledged_writes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3);
     let mut chance = Chance::announced("cluster, all");
     let load = Load::new("all", &mut chance);
@@ -280,7 +280,7 @@ fn all_nodes_die_at_once_and_know_what_they_acknowledged() {
 }
 
 #[test]
-fn a_leader_that_is_left_alone_acknowledges_nothing_and_goes_on_with_the_next_one() {
+fn leader_rejects_writes_until_quorum_returns() {
     let mut cluster = Cluster::start(3);
     let leader = leader(&cluster);
     let others = cluster.others(&[leader]);
@@ -291,19 +291,20 @@ fn a_leader_that_is_left_alone_acknowledges_nothing_and_goes_on_with_the_next_on
     write(&cluster, 0).expect(200);
     others.iter().for_each(|node| cluster.kill(*node));
     let asked = std::time::Instant::now();
-    // The first one is in its log when nobody answers any more, the second comes to a node that knows that.
+    // The first write reaches the leader's log but gets no acknowledgements. The second arrives after the node has
+    // detected the loss of quorum.
     for number in [1, 2] {
         write(&cluster, number).expect(503);
     }
-    eprintln!("cluster: a leader left alone refused two writes within {:?}", asked.elapsed());
+    eprintln!("cluster: a leader without quorum rejected two writes within {:?}", asked.elapsed());
     cluster.restart(others[0]);
-    cluster.wait("writes are taken again", || (write(&cluster, 3).status == 200).then_some(()));
+    cluster.wait("writes are accepted again", || (write(&cluster, 3).status == 200).then_some(()));
     let read = cluster.client(others[0]).get(&format!("{MOUNT}/data/alone")).expect(200).json();
     assert_eq!(read["data"]["data"]["number"], json!(3));
 }
 
 #[test]
-fn nodes_that_come_back_at_another_address_are_found() {
+fn nodes_rejoin_after_an_address_change() {
     let mut cluster = Cluster::start(3);
     let first = leader(&cluster);
     for node in [cluster.others(&[first])[0], first] {
@@ -314,7 +315,7 @@ fn nodes_that_come_back_at_another_address_are_found() {
         });
         cluster.nodes[node].node_address = moved;
         cluster.restart(node);
-        // What is written from now on comes to it over links that the leader makes.
+        // New entries reach the node over connections that the leader opens.
         cluster.client(node).put(&format!("{MOUNT}/data/moved"), &json!({"data": {"node": node}})).expect(200);
         cluster.settle();
         let members = cluster.members(node).unwrap();
@@ -323,7 +324,7 @@ fn nodes_that_come_back_at_another_address_are_found() {
 }
 
 #[test]
-fn a_full_disk_on_one_node_stops_nobody_else() {
+fn full_disk_on_one_node_does_not_stop_the_others() {
     let Some(disk) = Disk::of_mib(DISK_MIB) else { return };
     let mut cluster = Cluster::start(2);
     let full = cluster.add_on(disk);
@@ -339,10 +340,10 @@ fn a_full_disk_on_one_node_stops_nobody_else() {
         let (mut run, ()) = load::run(&targets, &load, |watch| {
             watch.progress(ENOUGH);
             cluster.disk(full).fill();
-            // It lets another one lead, and is nobody's choice until it has space.
+            // The node gives up leadership, and is not elected until it has space again.
             let (_, took) = cluster.await_leader(&cluster.others(&[full]));
             if leads {
-                eprintln!("cluster: another leads {took:?} after the leader's disk ran full");
+                eprintln!("cluster: new leader elected {took:?} after the leader's disk filled up");
             }
             watch.progress(2 * ENOUGH);
             suite::rest(Duration::from_secs(1));
@@ -358,7 +359,7 @@ fn a_full_disk_on_one_node_stops_nobody_else() {
 }
 
 #[test]
-fn a_follower_with_a_slow_disk_slows_nobody() {
+fn a_follower_with_a_slow_disk_does_not_slow_writes() {
     if !slow_disk::available() {
         return;
     }
@@ -366,7 +367,7 @@ fn a_follower_with_a_slow_disk_slows_nobody() {
     let mut chance = Chance::announced("cluster, slow disk");
     let load = Load::new("slow-disk", &mut chance);
     let follower = cluster.others(&[leader(&cluster)])[0];
-    // Whoever asks the slow one waits for its audit; that it answers is seen to apart.
+    // Requests to the slow node wait for its audit log, so it is checked separately.
     let targets = Targets::new(&cluster, &cluster.others(&[follower]));
     let (mut run, spans) = load::run(&targets, &load, |watch| {
         let span = || {
@@ -399,7 +400,7 @@ fn a_follower_with_a_slow_disk_slows_nobody() {
 }
 
 #[test]
-fn a_leader_with_a_slow_disk_lets_another_one_lead() {
+fn a_leader_with_a_slow_disk_steps_down() {
     if !slow_disk::available() {
         return;
     }
@@ -410,7 +411,7 @@ fn a_leader_with_a_slow_disk_lets_another_one_lead() {
     cluster.nodes[slow].flush = Some(FLUSH);
     cluster.restart(slow);
     cluster.settle();
-    // Nobody else can take over.
+    // With the third node stopped, only the slow node can take over.
     cluster.stop(third);
     pass_on(&cluster, |leader| leader == slow);
     cluster.restart(third);
@@ -419,10 +420,10 @@ fn a_leader_with_a_slow_disk_lets_another_one_lead() {
     let others = cluster.others(&[slow]);
     let (mut run, ()) = load::run(&Targets::new(&cluster, &others), &load, |watch| {
         let (_, took) = cluster.await_leader(&others);
-        eprintln!("cluster: another leads after {took:?} of writes with a leader whose flushes take {FLUSH:?} more");
+        eprintln!("cluster: new leader elected after {took:?} of writes with a leader whose flushes take {FLUSH:?} more");
         assert!(took < SLOW_MAX, "{took:?}");
         watch.progress(2 * ENOUGH);
-        assert_ne!(leader(&cluster), slow, "it does not take the lead back");
+        assert_ne!(leader(&cluster), slow, "the slow node must not regain leadership");
     });
     let said = cluster.server(slow).stderr();
     assert!(said.contains("the disk of this node is slower than those of the others"), "{said}");
@@ -430,11 +431,11 @@ fn a_leader_with_a_slow_disk_lets_another_one_lead() {
 }
 
 #[test]
-fn a_snapshot_that_was_cut_off_arrives_and_leaves_nothing_behind() {
+fn a_snapshot_that_was_cut_off_completes_and_leaves_no_files() {
     let Some(mut cluster) = Cluster::apart_with(1, 1) else { return };
     let text = "x".repeat(1 << 20);
     let body = json!({"data": {"text": text}});
-    // More than the log keeps, so that the next node needs a snapshot.
+    // Write more than the log retains, so that the next node needs a snapshot.
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let (mut client, body) = (cluster.client(0), &body);
@@ -454,16 +455,16 @@ fn a_snapshot_that_was_cut_off_arrives_and_leaves_nothing_behind() {
     let cut = arrived();
     eprintln!("cluster: the link was cut after {} MiB of the snapshot", cut >> 20);
     assert!(cut > 0 && cut < SNAPSHOT_MIB << 20, "the cut came too late: {cut}");
-    // Longer than either side waits for the other.
+    // Longer than the timeout on either side.
     suite::rest(Duration::from_secs(12));
-    assert!(cluster.network().heal() > 0, "no packet was swallowed");
+    assert!(cluster.network().heal() > 0, "no packet was dropped");
     cluster.settle();
     assert_eq!(cluster.leader_among(&[0, joiner]), Some(0));
     for number in [0, SNAPSHOT_MIB - 1] {
         let answer = cluster.client(joiner).get(&format!("{MOUNT}/data/large{number}")).expect(200).json();
         assert_eq!(answer["data"]["data"]["text"], json!(text));
     }
-    // The leader keeps its file for half a minute, for the next one that needs it.
+    // The leader keeps its snapshot file for 30 seconds, in case another node needs it.
     for node in [0, joiner] {
         let left = || {
             let names = std::fs::read_dir(state(node)).unwrap().map(|entry| entry.unwrap().file_name());
@@ -473,9 +474,9 @@ fn a_snapshot_that_was_cut_off_arrives_and_leaves_nothing_behind() {
     }
 }
 
-/// Has the leader step down until the right one leads.
+/// Steps down leaders until `is_wanted` accepts the current one.
 fn pass_on(cluster: &Cluster, right: impl Fn(usize) -> bool) {
-    cluster.wait("the right leader", || {
+    cluster.wait("the wanted leader", || {
         let leader = leader(cluster);
         if right(leader) {
             return Some(());
@@ -486,7 +487,7 @@ fn pass_on(cluster: &Cluster, right: impl Fn(usize) -> bool) {
 }
 
 #[test]
-fn links_that_are_slow_keep_their_promises() {
+fn slow_links_preserve_leadership_and_consistency() {
     let Some(cluster) = Cluster::apart(3) else { return };
     if !ALL.into_iter().all(|node| cluster.network().delay(node, Duration::from_millis(15), Duration::from_millis(5))) {
         return;
@@ -496,13 +497,13 @@ fn links_that_are_slow_keep_their_promises() {
     let (mut run, ()) = load::run(&Targets::new(&cluster, &ALL), &load, |watch| {
         let leader = leader(&cluster);
         watch.progress(2 * ENOUGH);
-        assert_eq!(cluster.leader_among(&ALL), Some(leader), "a slow link is no dead leader");
+        assert_eq!(cluster.leader_among(&ALL), Some(leader), "a slow link must not cause an election");
     });
     assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
     finish(&cluster, &mut run, "slow");
 }
 
-/// What can go wrong by chance.
+/// A randomly injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     KillLeader,
@@ -525,7 +526,7 @@ const FAULTS: [Fault; 7] = [
 ];
 
 #[test]
-fn whatever_goes_wrong_histories_are_linearizable() {
+fn histories_are_linearizable_under_random_faults() {
     let histories = if suite::long() { 300 } else { 3 };
     let mut cluster = Cluster::start(3);
     let mut chance = Chance::announced("cluster, chance");
@@ -547,11 +548,11 @@ fn whatever_goes_wrong_histories_are_linearizable() {
         unknown += run.troubled();
     }
     eprintln!(
-        "cluster: {histories} histories, {answered} operations succeeded, {unknown} had no answer that tells something"
+        "cluster: {histories} histories, {answered} operations succeeded, {unknown} had an unknown outcome"
     );
 }
 
-/// Does harm, lets it last, and mends it.
+/// Injects a fault, waits for `duration`, and restores the cluster.
 fn hurt(cluster: &mut Cluster, fault: Fault, lasting: Duration) {
     let leader = leader(cluster);
     let follower = cluster.others(&[leader])[0];
@@ -589,19 +590,19 @@ fn leader(cluster: &Cluster) -> usize {
     cluster.await_leader(&cluster.awake()).0
 }
 
-/// All nodes are asked for all that was written; then the history is judged.
+/// Reads back all written secrets from every node, then checks the history for linearizability.
 fn finish(cluster: &Cluster, run: &mut Run, name: &str) {
     cluster.settle();
     run.look(cluster, &ALL);
     run.judge(name, 2 * ENOUGH as usize);
 }
 
-/// Prints what was measured: least, median, 99 of 100, greatest.
+/// Prints the median, 99th percentile, minimum and maximum of `times`.
 fn tell(what: &str, times: &mut [Duration]) {
     times.sort_unstable();
     let at = |hundredths: usize| times[(times.len() * hundredths / 100).min(times.len() - 1)];
     eprintln!(
-        "cluster: {what} after {:?} (median), {:?} (99 %), {:?} to {:?}, {} times; wanted: 0.4 s, 1 s, below 2 s",
+        "cluster: {what} after {:?} (median), {:?} (99 %), {:?} to {:?}, {} samples; targets: 0.4 s, 1 s, below 2 s",
         at(50),
         at(99),
         at(0),

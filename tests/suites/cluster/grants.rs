@@ -1,7 +1,8 @@
-//! Grants in a cluster: whichever node is asked, and whatever goes wrong, none is used more often than it allows, and what ends
-//! it ends it everywhere.
+//! Grants in a cluster: no grant exceeds its use limit on any node or under any fault, and revocation applies on all
+//! nodes.
 //!
-//! The short form is for every change. `KEYWARD_USES=100000` goes on until so many uses were taken, or for five minutes.
+//! The short run is meant for every change. `KEYWARD_USES=100000` runs until that many uses are consumed, or for five
+//! minutes.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -15,18 +16,18 @@ use keyward_tests::uses::{self, PATH, URI, Uses, VALUE};
 use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
-/// Uses that are taken at least; `KEYWARD_USES` says otherwise.
+/// Default minimum number of uses to consume; overridden by `KEYWARD_USES`.
 const USES: u64 = 1_500;
-/// For how long they are taken at most.
+/// Maximum duration of the run.
 const LASTING_MAX: Duration = Duration::from_secs(300);
-/// Faults of the shortest run.
+/// Minimum number of faults per run.
 const FAULTS_MIN: usize = 4;
-/// Uses that are taken before and after a fault.
+/// Uses to consume before and after each fault.
 const ENOUGH: u64 = 150;
-/// How long a revoked grant may be good on a node that is connected.
+/// Time within which a connected node must reject a revoked grant.
 const REVOKED_MAX: Duration = Duration::from_millis(250);
 
-/// What can go wrong.
+/// An injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     KillLeader,
@@ -75,10 +76,10 @@ fn no_grant_is_used_more_often_than_it_allows() {
     let tally = uses.settle(&cluster);
     eprintln!("grants: {tally}; {lasted:.0?} with {} faults: {done:?}", done.len());
     assert!(tally.unanswered > 0, "no fault hit a use");
-    assert_eq!(tally.doubled, 0, "a request took more than one use, or one of which its caller does not know");
+    assert_eq!(tally.doubled, 0, "a request consumed more than one use, or one that was not reported to its caller");
 }
 
-/// Does harm, lets it last while others go on, and mends it.
+/// Injects a fault, waits for the other nodes to make progress and for `duration`, and restores the cluster.
 fn hurt(cluster: &mut Cluster, uses: &Uses, fault: Fault, lasting: Duration) {
     let leader = cluster.await_leader(&cluster.awake()).0;
     let others = cluster.others(&[leader]);
@@ -93,7 +94,7 @@ fn hurt(cluster: &mut Cluster, uses: &Uses, fault: Fault, lasting: Duration) {
             last();
             cluster.restart(node);
         }
-        // It wakes up as a leader that knows nothing of the next one, with uses in its hands.
+        // A paused leader resumes with uses in flight, unaware of its successor.
         Fault::PauseLeader | Fault::PauseFollower => {
             let node = if fault == Fault::PauseLeader { leader } else { others[0] };
             cluster.pause(node);
@@ -106,7 +107,7 @@ fn hurt(cluster: &mut Cluster, uses: &Uses, fault: Fault, lasting: Duration) {
                 _ => others.iter().for_each(|other| cluster.network().deafen(leader, *other)),
             }
             last();
-            assert!(cluster.network().heal() > 0, "no packet was swallowed");
+            assert!(cluster.network().heal() > 0, "no packet was dropped");
         }
         Fault::KillAll => {
             ALL.into_iter().for_each(|node| cluster.kill(node));
@@ -116,13 +117,13 @@ fn hurt(cluster: &mut Cluster, uses: &Uses, fault: Fault, lasting: Duration) {
     cluster.settle();
 }
 
-/// A new grant, made at a node by whoever the client is.
+/// Creates a grant as the given client.
 fn grant(client: &mut Client, max_uses: &Value) -> Value {
     let body = json!({"uri": URI, "max_uses": max_uses, "ttl_seconds": 600});
     client.post("grants", &body).expect(201).json()
 }
 
-/// What a use is answered: the value, or the code of the refusal.
+/// Uses a grant. Returns the secret value or the error code.
 fn read(client: &mut Client, grant: &Value, more: &[(&str, &str)]) -> String {
     let fields = [&[("Keyward-Grant", grant["handle"].as_str().unwrap())], more].concat();
     let answer = client.call_with("POST", "secrets/read", &fields, Some(&json!({"uri": URI})));
@@ -132,14 +133,14 @@ fn read(client: &mut Client, grant: &Value, more: &[(&str, &str)]) -> String {
     told.as_str().unwrap_or_else(|| panic!("{}: {text}", answer.status)).to_owned()
 }
 
-/// How many uses a node says were taken.
+/// Returns the grant's use count as reported by the client's node.
 fn uses_of(client: &mut Client, grant: &Value) -> u64 {
     let id = grant["grant_id"].as_str().unwrap();
     client.get(&format!("grants/{id}")).expect(200).json()["uses"].as_u64().unwrap()
 }
 
 #[test]
-fn a_use_counts_once_whichever_node_is_asked_and_whoever_leads() {
+fn use_counts_once_across_nodes_and_leader_changes() {
     let mut cluster = Cluster::start(3);
     let mut clients = ALL.map(|node| cluster.client(node));
     uses::write_secret(&mut clients[0]);
@@ -159,7 +160,7 @@ fn a_use_counts_once_whichever_node_is_asked_and_whoever_leads() {
             assert_eq!(read(&mut clients[node], grant, &id), "USE_ALREADY_CONSUMED", "node {node}");
         }
     }
-    // Killed when the use is counted, and before anybody has the value.
+    // Kill the leader after the use is counted but before the client has read the value.
     let host = cluster.nodes[leader].address.trim_start_matches("http://").to_owned();
     let (root, handle, text) = (&cluster.root, lost["handle"].as_str().unwrap(), json!({"uri": URI}).to_string());
     let request = format!(
@@ -180,7 +181,7 @@ fn a_use_counts_once_whichever_node_is_asked_and_whoever_leads() {
         assert_eq!(read(client, &lost, &[("Idempotency-Key", "lost")]), "USE_ALREADY_CONSUMED");
         for grant in [&once, &thrice] {
             let id = [("Idempotency-Key", grant["grant_id"].as_str().unwrap())];
-            assert_eq!(read(client, grant, &id), "USE_ALREADY_CONSUMED", "another leader forgot it");
+            assert_eq!(read(client, grant, &id), "USE_ALREADY_CONSUMED", "the new leader lost the idempotency key");
         }
         assert_eq!([&once, &thrice, &lost].map(|grant| uses_of(client, grant)), [1; 3]);
     }
@@ -188,7 +189,7 @@ fn a_use_counts_once_whichever_node_is_asked_and_whoever_leads() {
     cluster.settle();
 }
 
-/// A token with a policy of its own, which permits to read the secret.
+/// Creates a token with its own policy, which allows reading the secret.
 fn reader(client: &mut Client, name: &str, ttl: &str) -> String {
     permit(client, name, "read");
     let made = client.post("auth/token/create", &json!({"policies": [name], "ttl": ttl})).expect(200).json();
@@ -201,13 +202,13 @@ fn permit(client: &mut Client, name: &str, capability: &str) {
 }
 
 #[test]
-fn what_ends_a_grant_ends_it_on_every_node() {
+fn grant_revocation_applies_on_every_node() {
     let cluster = Cluster::start(3);
     let mut root = ALL.map(|node| cluster.client(node));
     uses::write_secret(&mut root[0]);
     revoked(&cluster, &mut root);
 
-    // A rule changes while grants are out: those that are shown by then end for good, wherever that is.
+    // Change a policy while grants are outstanding. A grant presented afterwards, on any node, is revoked permanently.
     let token = reader(&mut root[0], "app", "1h");
     let mut clients = ALL.map(|node| root[node].with_token(&token));
     let mut grants = Vec::new();
@@ -230,8 +231,9 @@ fn what_ends_a_grant_ends_it_on_every_node() {
     }
 }
 
-/// Revokes grants at each node in turn while the others are asked for the value all the time. A use that begins when the
-/// revocation is acknowledged is refused; how long uses are taken before is measured, and so is what a stale read may see.
+/// Revokes grants on each node in turn while the others use them continuously. A use that starts after the revocation
+/// is acknowledged must be rejected. Also measures how long the revocation takes to apply, for consistent and for stale
+/// reads.
 fn revoked(cluster: &Cluster, root: &mut [Client; 3]) {
     let (mut times, mut stale_times) = (Vec::new(), Vec::new());
     for (round, max) in [Value::Null, json!(10_000), Value::Null].into_iter().enumerate() {
@@ -254,7 +256,7 @@ fn revoked(cluster: &Cluster, root: &mut [Client; 3]) {
                                         using.fetch_add(u32::from(last.is_none()), Ordering::Relaxed);
                                         last = Some(began);
                                     }
-                                    // A stale read may be older than the grant.
+                                    // A stale read may predate the grant.
                                     "GRANT_NOT_FOUND" if last.is_none() && !stale.is_empty() => {}
                                     told => {
                                         assert_eq!(told, "GRANT_REVOKED", "node {node}");
@@ -282,7 +284,7 @@ fn revoked(cluster: &Cluster, root: &mut [Client; 3]) {
             }
         }
     }
-    for (what, times) in [("asked for", &mut times), ("acknowledged, by stale reads", &mut stale_times)] {
+    for (what, times) in [("requested", &mut times), ("acknowledged, by stale reads", &mut stale_times)] {
         times.sort_unstable();
         let (median, most) = (times[times.len() / 2], times[times.len() - 1]);
         eprintln!(
@@ -297,7 +299,7 @@ fn a_grant_does_not_outlive_its_token() {
     let cluster = Cluster::start(3);
     let mut root = ALL.map(|node| cluster.client(node));
     uses::write_secret(&mut root[0]);
-    // Of a token alone.
+    // A token without an entity.
     let token = reader(&mut root[0], "app", "1h");
     let mut clients = ALL.map(|node| root[node].with_token(&token));
     let bare = grant(&mut clients[0], &Value::Null);
@@ -310,7 +312,7 @@ fn a_grant_does_not_outlive_its_token() {
     for client in &mut root {
         assert_eq!(read(client, &bare, &[]), "GRANT_SUBJECT_MISMATCH");
     }
-    // Of somebody with two tokens: the other one does not keep it.
+    // A user with two tokens: the longer-lived one does not extend the grant.
     root[0].post("sys/auth/userpass", &json!({"type": "userpass"})).expect(204);
     let mut log_in = |ttl: &str| {
         let user = json!({"password": "right", "token_policies": ["app"], "token_ttl": ttl, "token_max_ttl": ttl});
@@ -323,7 +325,7 @@ fn a_grant_does_not_outlive_its_token() {
     let brief = grant(&mut cluster.client(1).with_token(&short), &Value::Null);
     assert!(brief["ttl_seconds"].as_u64().unwrap() <= 3, "{brief}");
     assert_eq!(read(&mut clients[0], &brief, &[]), VALUE);
-    cluster.wait("its end", || (read(&mut clients[0], &brief, &[]) != VALUE).then_some(()));
+    cluster.wait("the grant expires", || (read(&mut clients[0], &brief, &[]) != VALUE).then_some(()));
     for client in &mut clients {
         assert_eq!(read(client, &brief, &[]), "GRANT_EXPIRED");
     }

@@ -1,4 +1,4 @@
-//! Who may not join a cluster, and what comes of trying: the one who tries is told why, and the cluster is none the worse.
+//! Invalid attempts to join a cluster are rejected with a reason and leave the cluster unaffected.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ use keyward_tests::suite::{self, Chance};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// The members, and that a write and a read work: whatever was tried did no harm.
+/// Asserts the number of members, and that every running node serves a write and a read.
 #[track_caller]
 fn assert_whole(cluster: &Cluster, members: usize) {
     cluster.settle();
@@ -30,7 +30,7 @@ fn assert_whole(cluster: &Cluster, members: usize) {
 }
 
 #[test]
-fn bad_tokens_let_nobody_in() {
+fn rejects_invalid_join_tokens() {
     let mut cluster = Cluster::start(1);
     let good = cluster.join_token(0, &json!({}));
     let short = cluster.join_token(0, &json!({"ttl": "1s"}));
@@ -40,28 +40,28 @@ fn bad_tokens_let_nobody_in() {
     for (name, token) in [
         ("no token at all", "root".to_owned()),
         ("an empty one", String::new()),
-        ("one that lost its end", good[..good.len() - 3].to_owned()),
+        ("a truncated one", good[..good.len() - 3].to_owned()),
         (
             "one with a letter changed",
             good[..20].to_owned() + if &good[20..21] == "A" { "B" } else { "A" } + &good[21..],
         ),
         ("another secret", forged(Part::Secret)),
         ("another id", forged(Part::Id)),
-        ("another authority, as a stranger in between would need", forged(Part::Authority)),
+        ("another CA, as a man in the middle would need", forged(Part::Authority)),
         ("another cluster", forged(Part::Cluster)),
-        ("one that has ended", short),
+        ("an expired one", short),
         ("one for a node of another name", named),
     ] {
         let node = cluster.add();
         let said = cluster.join(node, &token).expect_err(name);
         eprintln!("join: {name}: {}", last_line(&said));
         assert!(!said.contains("panicked"), "{name}: {said}");
-        assert!(token.len() < 20 || !said.contains(&token), "{name}: the token is in what the node said: {said}");
+        assert!(token.len() < 20 || !said.contains(&token), "{name}: the node printed the token: {said}");
         assert_eq!(cluster.members(0).unwrap().len(), 1, "{name}");
         cluster.nodes.pop();
         std::fs::remove_dir_all(cluster.folder().join(format!("node{node}"))).unwrap();
     }
-    // None of them used up the good one, which is good for one node.
+    // None of these attempts consumed the valid token, which admits exactly one node.
     let second = cluster.add();
     cluster.join(second, &good).unwrap();
     cluster.settle();
@@ -73,7 +73,7 @@ fn bad_tokens_let_nobody_in() {
 }
 
 #[test]
-fn a_token_that_leads_to_this_machine_only_says_so() {
+fn warns_about_join_token_with_a_loopback_address() {
     let mut cluster = Cluster::start(1);
     let warnings = |cluster: &Cluster| {
         cluster.client(0).post("sys/cluster/join-token", &json!({})).expect(200).json()["warnings"].to_string()
@@ -91,29 +91,29 @@ fn a_token_that_leads_to_this_machine_only_says_so() {
 }
 
 #[test]
-fn a_new_node_says_when_it_votes() {
+fn new_node_logs_its_promotion_to_voter() {
     let cluster = Cluster::start(2);
     let votes = |node| cluster.server(node).stderr().contains("this node votes now");
-    cluster.wait("it says so", || votes(1).then_some(()));
-    assert!(!votes(0), "it always did");
+    cluster.wait("the node logs that it is a voter", || votes(1).then_some(()));
+    assert!(!votes(0), "the first node was always a voter");
     let said = cluster.server(0).stderr();
     assert!(said.contains("let `node1` vote"), "{said}");
 }
 
 #[test]
-fn a_folder_that_belongs_elsewhere_does_not_join() {
+fn node_with_existing_state_cannot_join() {
     let mut cluster = Cluster::start(1);
     let token = cluster.join_token(0, &json!({}));
     let node = cluster.add();
-    // A server of its own was there before.
+    // The data directory already belongs to a standalone server.
     {
         let mut server = Server::durable(&cluster.nodes[node].data);
         server.initialise();
         assert!(server.stop().success());
     }
-    let said = cluster.join(node, &token).expect_err("a folder with a state of its own");
-    eprintln!("join: a folder with a state of its own: {}", last_line(&said));
-    // It is still what it was.
+    let said = cluster.join(node, &token).expect_err("a data directory with existing state");
+    eprintln!("join: a data directory with existing state: {}", last_line(&said));
+    // The standalone server is intact.
     let mut server = Server::durable(&cluster.nodes[node].data);
     assert_eq!(server.seal_status()["sealed"], json!(false));
     assert!(server.stop().success());
@@ -122,7 +122,7 @@ fn a_folder_that_belongs_elsewhere_does_not_join() {
 }
 
 #[test]
-fn a_member_that_was_removed_does_not_come_back_by_itself() {
+fn removed_member_exits_and_cannot_restart() {
     let mut cluster = Cluster::start(3);
     let gone = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
     let listed = cluster.members(gone).unwrap();
@@ -131,7 +131,7 @@ fn a_member_that_was_removed_does_not_come_back_by_itself() {
     let rest = cluster.others(&[gone]);
     cluster.client(rest[0]).delete(&format!("sys/cluster/members/{id}")).expect(204);
     cluster.wait("two members", || (cluster.members(rest[0])?.len() == 2).then_some(()));
-    // Its own answers are worth nothing from now on: it does not know what the others write.
+    // The removed node no longer receives writes, so it must stop serving.
     cluster.client(rest[0]).put("secret/data/after", &json!({"data": {"x": 1}})).expect(200);
     let said = cluster.await_end(gone);
     assert!(said.contains("was removed from the cluster"), "{said}");
@@ -144,7 +144,7 @@ fn a_member_that_was_removed_does_not_come_back_by_itself() {
 }
 
 #[test]
-fn of_two_removals_at_once_that_would_stop_the_cluster_one_is_refused() {
+fn rejects_concurrent_removal_that_would_lose_quorum() {
     let mut cluster = Cluster::start(4);
     let leader = cluster.await_leader(&[0, 1, 2, 3]).0;
     let others = cluster.others(&[leader]);
@@ -154,8 +154,8 @@ fn of_two_removals_at_once_that_would_stop_the_cluster_one_is_refused() {
         let listed = cluster.members(leader)?;
         listed.into_iter().find(|member| member["api_address"] == cluster.nodes[node].address)
     };
-    cluster.wait("the lost one is silent", || (of(lost)?["last_heard_ms"].as_u64()? > 2000).then_some(()));
-    // Either may go, and then 2 of 3 are there. Without both, the leader would be 1 of 2.
+    cluster.wait("the killed node is unresponsive", || (of(lost)?["last_heard_ms"].as_u64()? > 2000).then_some(()));
+    // Removing either node leaves 2 of 3 running. Removing both would leave the leader as 1 of 2.
     let remove = |node: usize| {
         let path = format!("sys/cluster/members/{}", of(node).unwrap()["id"].as_str().unwrap());
         let mut client = cluster.client(leader);
@@ -173,7 +173,7 @@ fn of_two_removals_at_once_that_would_stop_the_cluster_one_is_refused() {
 }
 
 #[test]
-fn a_copy_of_a_member_is_not_one_more_vote() {
+fn cloned_member_does_not_add_a_vote() {
     let mut cluster = Cluster::start(3);
     let mut chance = Chance::announced("join, copy");
     let leader = cluster.await_leader(&[0, 1, 2]).0;
@@ -183,9 +183,9 @@ fn a_copy_of_a_member_is_not_one_more_vote() {
     copy_folder(&cluster.nodes[original].data, &cluster.nodes[copy].data);
     cluster.restart(original);
     cluster.settle();
-    // It finds that the node was started since it was copied, whoever leads.
+    // The copy detects that the original has restarted since it was copied, whichever node is leader.
     let refused = |cluster: &Cluster, copy: usize| {
-        cluster.wait("the copy says why it ends", || {
+        cluster.wait("the duplicate logs why it exits", || {
             let said = cluster.server(copy).stderr();
             said.contains("only the last one that was started is the node").then_some(())
         });
@@ -200,7 +200,7 @@ fn a_copy_of_a_member_is_not_one_more_vote() {
         watch.progress(100);
         cluster.kill(leader);
         let left = cluster.others(&[leader, copy]);
-        // Also where it is the original itself that leads.
+        // This includes the case where the original is the leader.
         for wanted in left.iter().copied().filter(|node| *node != original).chain([original]) {
             let leads = cluster.await_leader(&left).0;
             if leads != wanted {
@@ -219,7 +219,7 @@ fn a_copy_of_a_member_is_not_one_more_vote() {
 
     assert_whole(&cluster, 3);
 
-    // One that was copied from a node as it runs takes its place: then the first one ends. The others go on.
+    // A copy of a running node replaces the original, which exits. The other nodes keep serving.
     let number = cluster.add();
     cluster.pause(original);
     copy_folder(&cluster.nodes[original].data, &cluster.nodes[number].data);
@@ -233,11 +233,11 @@ fn a_copy_of_a_member_is_not_one_more_vote() {
 }
 
 #[test]
-fn rubbish_on_the_node_port_harms_nobody() {
+fn garbage_on_the_node_port_is_harmless() {
     let cluster = Cluster::start(2);
     let mut chance = Chance::announced("join, rubbish");
     let mut rubbish = |length: usize| -> Vec<u8> { (0..length).map(|_| chance.word() as u8).collect() };
-    // A TLS record that promises more than comes, HTTP, nothing, and bytes of chance.
+    // Empty input, a truncated TLS record, HTTP, zeros and random bytes.
     let mut inputs = vec![
         Vec::new(),
         b"\x16\x03\x01\x40\x00\x01".to_vec(),
@@ -251,13 +251,13 @@ fn rubbish_on_the_node_port_harms_nobody() {
         for input in &inputs {
             let mut stream = TcpStream::connect(&cluster.nodes[node].node_address).unwrap();
             stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
-            // It may hang up before all is written; that is an answer.
+            // The node may close the connection before all is written, which is fine.
             stream.write_all(input).ok();
             let mut answer = Vec::new();
             stream.read_to_end(&mut answer).ok();
-            assert!(answer.len() < 4096, "{} bytes of answer to rubbish", answer.len());
+            assert!(answer.len() < 4096, "{} bytes in response to garbage", answer.len());
         }
-        // Others connect and say nothing.
+        // Also open idle connections.
         for _ in 0..200 {
             silent.push(TcpStream::connect(&cluster.nodes[node].node_address).unwrap());
         }
@@ -267,11 +267,11 @@ fn rubbish_on_the_node_port_harms_nobody() {
     for node in [0, 1] {
         let log = cluster.server(node).stderr();
         assert!(!log.contains("panicked"), "node {node}: {log}");
-        assert!(log.contains("INFO") && !log.contains('\x1b'), "a file wants no escape codes: {log}");
+        assert!(log.contains("INFO") && !log.contains('\x1b'), "a log file must not contain escape codes: {log}");
     }
 }
 
-/// A part of a token.
+/// A field of a join token.
 #[derive(Clone, Copy)]
 enum Part {
     Cluster,
@@ -280,7 +280,7 @@ enum Part {
     Secret,
 }
 
-/// A token taken apart: a stranger can do that, too.
+/// A decoded join token. Decoding needs no key.
 struct Text {
     prefix: String,
     content: Vec<u8>,
@@ -294,9 +294,9 @@ impl Text {
         Self { prefix: prefix.to_owned(), content }
     }
 
-    /// The token with one bit of a part changed, and a sum that is right again.
+    /// Returns the token with one bit of `part` flipped and the checksum recomputed.
     fn with(mut self, part: Part) -> String {
-        // Cluster and authority, a count of addresses, each with its length, the id, the secret.
+        // Layout: cluster id, CA, address count, length-prefixed addresses, token id, secret.
         let mut after_addresses = 49;
         for _ in 0..self.content[48] {
             after_addresses += 1 + usize::from(self.content[after_addresses]);

@@ -1,5 +1,6 @@
-//! The three pods of `deploy/kubernetes/keyward.yaml` become one cluster and stay one, whatever happens to names, addresses and
-//! volumes. Network namespaces stand in for pods; command, configuration, volumes and probes are read from the manifest.
+//! The three pods of `deploy/kubernetes/keyward.yaml` form one cluster and keep it through changes of DNS names,
+//! addresses and volumes. Network namespaces simulate the pods; command, configuration, volumes and probes are read
+//! from the manifest.
 
 mod kubelet;
 mod manifest;
@@ -17,15 +18,15 @@ use self::manifest::list;
 const PODS: [usize; 3] = [0, 1, 2];
 
 #[test]
-fn three_pods_become_one_cluster_and_outlive_addresses_and_volumes() {
+fn three_pods_form_a_cluster_and_survive_address_and_volume_loss() {
     let Some(mut pods) = Kubelet::new() else { return };
     PODS.into_iter().for_each(|pod| pods.start(pod));
     for pod in PODS {
-        until("an empty pod lives", || pods.passes(pod, "startupProbe") && pods.passes(pod, "livenessProbe"));
+        until("an uninitialised pod is live", || pods.passes(pod, "startupProbe") && pods.passes(pod, "livenessProbe"));
         assert!(!pods.passes(pod, "readinessProbe"));
     }
     refuses_init(&pods, 0, 503, "does not answer");
-    // The third name leads to the second pod, as a cache may say of an address that was given again.
+    // The third name resolves to the second pod, as with a stale DNS cache after an address is reused.
     pods.publish(&[(0, 0), (1, 1), (2, 1)]);
     refuses_init(&pods, 0, 503, "leads to another node");
     pods.publish_all();
@@ -48,9 +49,9 @@ fn three_pods_become_one_cluster_and_outlive_addresses_and_volumes() {
     let leader = PODS.into_iter().find(|pod| get(&pods, *pod, "sys/leader", "")["is_self"] == true).unwrap();
     pods.kill(leader);
     pods.start(leader);
-    until("it starts while its name leads to the old address", || pods.passes(leader, "startupProbe"));
+    until("it starts while its name resolves to the old address", || pods.passes(leader, "startupProbe"));
     pods.publish_all();
-    assert_eq!(whole(&pods, root, &[]), first, "it is the member that it was");
+    assert_eq!(whole(&pods, root, &[]), first, "the pod keeps its member id");
 
     // A rolling update.
     for pod in [2, 1, 0] {
@@ -67,9 +68,9 @@ fn three_pods_become_one_cluster_and_outlive_addresses_and_volumes() {
         pods.publish_all();
         until("the pod is ready", || pods.passes(pod, "readinessProbe"));
     }
-    assert_eq!(whole(&pods, root, &first[..1])[1..], first[1..], "the empty pod took the place of the lost one");
+    assert_eq!(whole(&pods, root, &first[..1])[1..], first[1..], "the empty pod replaced the lost member");
     read_through_the_service(&pods, &ca, root);
-    // The audit of a node that joined began while it waited.
+    // The audit log of a joined node began while it was waiting to join.
     succeeds(&pods.exec(0, root, &["audit", "verify", "/var/lib/keyward/data/audit"]));
     for log in PODS.map(|pod| pods.log(pod)) {
         assert!(![root, "kwj1.", key(1).trim(), key(2).trim()].iter().any(|secret| log.contains(secret)));
@@ -78,7 +79,7 @@ fn three_pods_become_one_cluster_and_outlive_addresses_and_volumes() {
 }
 
 #[test]
-fn sealed_pods_are_reached_and_a_stranger_stays_out() {
+fn sealed_pods_are_reachable_and_a_wrong_cluster_secret_is_rejected() {
     let Some(mut pods) = Kubelet::new() else { return };
     pods.configure = |text| text.replace("[seal]\n", "[seal]\nkind = \"shamir\"\npeer_unseal = true\n");
     PODS.into_iter().for_each(|pod| pods.start(pod));
@@ -91,7 +92,7 @@ fn sealed_pods_are_reached_and_a_stranger_stays_out() {
     refuses_init(&pods, 0, 400, "already initialized");
     assert!(pods.passes(1, "livenessProbe") && !pods.passes(1, "readinessProbe"));
 
-    // Another secret, under a name of the list.
+    // A pod with a listed peer name but a different cluster secret.
     pods.delete(2);
     pods.secret[1].1 = key(3);
     pods.start(2);
@@ -122,7 +123,7 @@ fn sealed_pods_are_reached_and_a_stranger_stays_out() {
 }
 
 #[test]
-fn one_volume_or_a_backup_is_enough_to_begin_again() {
+fn recovers_from_one_volume_or_a_backup() {
     let Some(mut pods) = Kubelet::new() else { return };
     PODS.into_iter().for_each(|pod| pods.start(pod));
     pods.publish_all();
@@ -163,7 +164,8 @@ fn one_volume_or_a_backup_is_enough_to_begin_again() {
     assert_eq!(get(&pods, 0, "auth/token/lookup-self", root)["data"]["policies"], json!(["root"]));
 }
 
-/// Waits until all pods are ready voters of one cluster, and none of `lost` is a member. Gives their ids, by name.
+/// Waits until all pods are ready voters of one cluster and none of `lost` is a member. Returns the member ids in pod
+/// order.
 fn whole(pods: &Kubelet, root: &str, lost: &[Value]) -> Vec<Value> {
     let mut members = Vec::new();
     until("three pods vote", || {
@@ -181,7 +183,7 @@ fn whole(pods: &Kubelet, root: &str, lost: &[Value]) -> Vec<Value> {
         .collect()
 }
 
-/// Each pod serves under the Service's name and its own, to a client that trusts one authority.
+/// Checks that each pod serves under both the Service's name and its own, to a client that trusts only `ca`.
 fn read_through_the_service(pods: &Kubelet, ca: &str, root: &str) {
     let service = &pods.manifest.object("Service", "keyward")["metadata"];
     let service = format!("{}.{}.svc", manifest::text(&service["name"]), manifest::text(&service["namespace"]));
@@ -216,7 +218,7 @@ fn waits_for(pods: &Kubelet, pod: usize, what: &str) {
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let look = || {
         is_so().then_some(()).or_else(|| {
-            suite::rest(Duration::from_millis(100)); // each look is a handshake
+            suite::rest(Duration::from_millis(100)); // each poll costs a TLS handshake
             None
         })
     };
@@ -231,7 +233,7 @@ fn get(pods: &Kubelet, pod: usize, path: &str, token: &str) -> Value {
     call(pods, pod, Method::GET, path, token, &Value::Null).1
 }
 
-/// Status and body; 0 where the pod does not answer.
+/// Returns the status and body. The status is 0 if the pod does not respond.
 fn call(pods: &Kubelet, pod: usize, method: Method, path: &str, token: &str, body: &Value) -> (u16, Value) {
     let request = pods.http.request(method, url(pods, pod, path)).header("X-Vault-Token", token);
     let answer = if body.is_null() { request } else { request.json(body) }.send();

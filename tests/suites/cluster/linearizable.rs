@@ -1,4 +1,4 @@
-//! One node and many clients on few secrets: there is one order in which all their answers make sense.
+//! Concurrent clients on a single node and a few secrets produce a linearizable history.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde_json::json;
 const ENOUGH: u64 = 2000;
 
 #[test]
-fn one_node_tells_nothing_old() {
+fn single_node_is_linearizable() {
     let mut chance = Chance::announced("linearizable");
     let folder = tempfile::tempdir().unwrap();
     let server = Server::durable(&folder.path().join("data"));
@@ -19,7 +19,7 @@ fn one_node_tells_nothing_old() {
     let mut client = server.client().with_token(&root);
     client.put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
     client.put("secret/config", &json!({"max_versions": 1_000_000})).expect(204);
-    // As fast as it goes, on so few secrets that commands on one are under way together.
+    // No pauses and few secrets, so that commands on the same secret overlap.
     let load = Load { clients: 8, keys: 2, pause: Duration::ZERO, ..Load::new("one", &mut chance) };
     let targets = Targets::at(&root, vec![server.address.clone()]);
     let (run, ()) = load::run(&targets, &load, |watch| watch.progress(ENOUGH));

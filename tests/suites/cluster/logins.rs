@@ -1,4 +1,4 @@
-//! Log-ins on three nodes: a token works everywhere at once, also where the leader dies meanwhile.
+//! Logins on three nodes: a new token is valid on all nodes immediately, even if the leader dies during the login.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -7,12 +7,12 @@ use keyward_tests::client::Client;
 use keyward_tests::cluster::Cluster;
 use serde_json::json;
 
-/// Log-ins on both sides of the leader's death.
+/// Number of successful logins required, per client and after the kill where the leader is killed.
 const ENOUGH: usize = 5;
-/// What a log-in may take while there is no leader.
+/// Timeout for a login while there is no leader.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Three nodes, with a user on them; and which leads.
+/// Starts three nodes and creates a user. Returns the cluster and the leader's index.
 fn with_a_user() -> (Cluster, usize) {
     let cluster = Cluster::start(3);
     let leader = cluster.await_leader(&[0, 1, 2]).0;
@@ -29,7 +29,7 @@ fn log_in(at: &mut Client, password: &str) -> std::io::Result<(u16, String)> {
 }
 
 #[test]
-fn a_log_in_at_any_node_counts_on_all() {
+fn login_on_any_node_applies_to_all() {
     let (cluster, leader) = with_a_user();
     let follower = cluster.others(&[leader])[0];
     let mut here = cluster.client(follower).without_token();
@@ -40,14 +40,14 @@ fn a_log_in_at_any_node_counts_on_all() {
             cluster.client(node).with_token(&token).get("auth/token/lookup-self").expect(200);
         }
     }
-    // Whoever guesses at several nodes has no more tries.
+    // Spreading wrong passwords over several nodes gives no extra attempts before the lockout.
     let statuses: Vec<u16> =
         (0..6).map(|number| log_in(&mut cluster.client(number % 3).without_token(), "wrong").unwrap().0).collect();
     assert_eq!(statuses, [400, 400, 400, 400, 400, 403]);
 }
 
 #[test]
-fn a_log_in_while_the_leader_dies_gives_a_token_of_all_nodes_or_none() {
+fn login_during_leader_failure_gives_a_valid_token_or_none() {
     let (mut cluster, leader) = with_a_user();
     let others = cluster.others(&[leader]);
     let dead = AtomicBool::new(false);

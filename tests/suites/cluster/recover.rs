@@ -1,4 +1,5 @@
-//! A majority is lost for good: the node that is left goes on alone, with all that it had, and nobody else's word counts.
+//! Recovery from permanent loss of quorum: the surviving node continues alone with all its data and rejects the former
+//! members.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -12,14 +13,14 @@ const ALL: [usize; 3] = [0, 1, 2];
 /// Writes that are acknowledged before the loss.
 const WRITES: usize = 60;
 
-/// `keyward operator recover` on a data folder.
+/// Runs `keyward operator recover` on a data directory.
 fn recover(data: &Path, more: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.args(["operator", "recover", "--data"]).arg(data).args(more);
     command.stdin(std::process::Stdio::null()).output().unwrap()
 }
 
-/// That it is refused, and why.
+/// Asserts that the command failed with `message` on stderr.
 #[track_caller]
 fn assert_refused(output: &Output, why: &str) {
     let said = String::from_utf8_lossy(&output.stderr);
@@ -31,7 +32,7 @@ fn cluster_id(cluster: &Cluster, node: usize) -> String {
 }
 
 #[test]
-fn the_last_node_goes_on_with_all_it_had_and_lets_no_old_one_in() {
+fn survivor_keeps_its_data_and_rejects_former_members() {
     let mut cluster = Cluster::start(3);
     for number in 0..WRITES {
         let path = format!("secret/data/kept{number}");
@@ -47,7 +48,7 @@ fn the_last_node_goes_on_with_all_it_had_and_lets_no_old_one_in() {
     cluster.stop(survivor);
     assert_refused(&recover(&data, &["--yes"]), "the cluster goes on");
     cluster.kill(leader);
-    let (output, _) = cluster.wait("the rest has no leader", || {
+    let (output, _) = cluster.wait("the remaining node has no leader", || {
         let output = recover(&data, &["--yes"]);
         (!String::from_utf8_lossy(&output.stderr).contains("has a leader: ")).then_some(output)
     });
@@ -67,11 +68,11 @@ fn the_last_node_goes_on_with_all_it_had_and_lets_no_old_one_in() {
     assert!(done.status.success(), "{}", done.status);
 
     cluster.restart(survivor);
-    let (id, _) = cluster.wait("the node goes on", || {
+    let (id, _) = cluster.wait("the node serves reads", || {
         let answer = cluster.client(survivor).get("secret/data/kept0");
         (answer.status == 200).then(|| cluster_id(&cluster, survivor))
     });
-    assert_ne!(id, before, "another cluster");
+    assert_ne!(id, before, "recovery assigns a new cluster id");
     for number in 0..WRITES {
         let read = cluster.client(survivor).get(&format!("secret/data/kept{number}")).expect(200).json();
         assert_eq!(read["data"]["data"]["number"], json!(number));
@@ -79,9 +80,9 @@ fn the_last_node_goes_on_with_all_it_had_and_lets_no_old_one_in() {
     let found = audited(&data);
     assert!(found.iter().any(|object| object.contains(&format!("alone from entry {last} "))), "{found:?}");
 
-    // One that was lost comes back with all its data: it is told, and nobody takes its word.
+    // A former member restarts with its data. It is rejected and logs the reason.
     cluster.restart(leader);
-    cluster.wait("the old node says why", || {
+    cluster.wait("the former member logs its rejection", || {
         cluster.server(leader).stderr().contains("not of this cluster any more").then_some(())
     });
     assert_eq!(cluster.client(leader).get("secret/data/kept0").status, 503);
@@ -90,7 +91,7 @@ fn the_last_node_goes_on_with_all_it_had_and_lets_no_old_one_in() {
     cluster.client(survivor).put("secret/data/after", &json!({"data": {"x": 1}})).expect(200);
     cluster.kill(leader);
 
-    // New ones join, and the node that went on may be restarted like any other.
+    // New nodes can join, and the recovered node can be restarted like any other.
     for _ in 0..2 {
         let token = cluster.join_token(survivor, &json!({}));
         let joiner = cluster.add();
@@ -124,7 +125,7 @@ fn a_node_without_a_cluster_has_nothing_to_recover() {
     assert_eq!(server.seal_status()["sealed"], json!(false));
 }
 
-/// What the audit trail says was changed, after a check that it is whole.
+/// Verifies the audit log and returns the changed objects that it records.
 fn audited(data: &Path) -> Vec<String> {
     let folder = data.join("audit");
     let verified = Command::new(binary()).args(["audit", "verify"]).arg(&folder).output().unwrap();

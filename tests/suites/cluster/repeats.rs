@@ -1,4 +1,4 @@
-//! A write that comes again with its caller's id takes effect once, whichever node leads by then.
+//! A write retried with the same idempotency key takes effect once, even across leader changes.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -11,9 +11,9 @@ use keyward_tests::suite;
 use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
-/// Callers at once, two thirds of them on nodes that do not lead.
+/// Number of concurrent writers. Two thirds of them send to followers.
 const WRITERS: usize = 9;
-/// Leaders that are killed.
+/// Number of times the leader is killed.
 const KILLS: usize = 3;
 
 fn write(client: &mut Client, path: &str, id: &str, body: &Value) -> std::io::Result<(u16, Value)> {
@@ -22,12 +22,12 @@ fn write(client: &mut Client, path: &str, id: &str, body: &Value) -> std::io::Re
 }
 
 #[test]
-fn the_leader_dies_after_it_did_the_write_and_before_it_said_so() {
+fn retry_is_deduplicated_when_the_leader_dies_before_responding() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.await_leader(&ALL).0;
     let other = cluster.others(&[leader])[0];
     let body = json!({"data": {"k": "v"}});
-    // A caller that never hears the answer.
+    // A client that never reads the response.
     let host = cluster.nodes[leader].address.trim_start_matches("http://").to_owned();
     let text = body.to_string();
     let (root, length) = (&cluster.root, text.len());
@@ -54,7 +54,7 @@ fn the_leader_dies_after_it_did_the_write_and_before_it_said_so() {
 }
 
 #[test]
-fn no_version_is_missing_and_none_is_twice_there_when_leaders_die() {
+fn no_version_is_lost_or_duplicated_when_leaders_die() {
     let mut cluster = Cluster::start(3);
     let (stop, again, unknown, written) =
         (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
@@ -80,7 +80,7 @@ fn no_version_is_missing_and_none_is_twice_there_when_leaders_die() {
                                     .fetch_add(u64::from(answer.to_string().contains("not known")), Ordering::Relaxed);
                             }
                             Ok(other) => panic!("{other:?}"),
-                            // Its node was killed, maybe with the write in its hands.
+                            // The node was killed, possibly with the write in flight.
                             Err(_) => at += 1,
                         }
                         again.fetch_add(1, Ordering::Relaxed);
@@ -108,13 +108,13 @@ fn no_version_is_missing_and_none_is_twice_there_when_leaders_die() {
     let (again, unknown) = (again.into_inner(), unknown.into_inner());
     let repeated = repeated(&cluster);
     eprintln!(
-        "repeats: {} writes, {again} sent again, {repeated} of them were done already, {unknown} told as not known",
+        "repeats: {} writes, {again} retried, {repeated} of them already applied, {unknown} with unknown outcome",
         written.into_inner()
     );
-    assert!(again > 0, "no write was sent again: the kills did not hit any");
+    assert!(again > 0, "no write was retried: the kills did not hit any");
 }
 
-/// How many writes were answered from what was remembered of them, by the records of all nodes.
+/// Counts the writes served from a stored response, according to the audit logs of all nodes.
 fn repeated(cluster: &Cluster) -> usize {
     let mut records = Vec::new();
     for node in &cluster.nodes {
@@ -125,12 +125,12 @@ fn repeated(cluster: &Cluster) -> usize {
     String::from_utf8_lossy(&records).matches("\"REQUEST_REPEATED\"").count()
 }
 
-/// Rounds in which the leader dies with writes in its hands, and writes of each.
+/// Number of rounds in which the leader dies with writes in flight, and writes per round.
 const ROUNDS: u64 = 6;
 const BURST: usize = 24;
 
-/// Passes on `count` keyed writes through `node` while `kill` runs; each must be answered as done, once, without its caller
-/// sending it again. How many were sent before and answered after the kill.
+/// Sends `count` writes with idempotency keys through `node` while `kill` runs. Each must succeed exactly once without
+/// a client retry. Returns how many were sent before the kill and completed after it.
 fn pass_on(cluster: &mut Cluster, node: usize, round: &str, count: usize, kill: impl FnOnce(&mut Cluster)) -> usize {
     let (sent, address, root) = (AtomicU64::new(0), cluster.nodes[node].address.clone(), cluster.root.clone());
     let began = Instant::now();
@@ -163,9 +163,9 @@ fn pass_on(cluster: &mut Cluster, node: usize, round: &str, count: usize, kill: 
 }
 
 #[test]
-fn a_node_that_passed_a_write_on_asks_the_next_leader_itself() {
+fn follower_retries_forwarded_write_with_the_next_leader() {
     let mut cluster = Cluster::start(3);
-    // The leader stands still: it has the writes, and did none of them.
+    // The leader is paused: it has received the writes but applied none.
     let leader = cluster.await_leader(&ALL).0;
     let other = cluster.others(&[leader])[0];
     cluster.pause(leader);
@@ -173,10 +173,10 @@ fn a_node_that_passed_a_write_on_asks_the_next_leader_itself() {
         suite::rest(Duration::from_millis(100));
         cluster.kill(leader);
     });
-    assert_eq!(late, BURST, "each was in the hands of a leader that died");
+    assert_eq!(late, BURST, "every write was in flight when the leader died");
     cluster.restart(leader);
     cluster.settle();
-    // It dies while it works: some are done, and their answers lost.
+    // The leader dies mid-burst: some writes are applied but their responses are lost.
     let mut late = 0;
     for round in 0..ROUNDS {
         let leader = cluster.await_leader(&ALL).0;
@@ -189,6 +189,6 @@ fn a_node_that_passed_a_write_on_asks_the_next_leader_itself() {
         cluster.settle();
     }
     let (all, repeated) = (ROUNDS as usize * BURST, repeated(&cluster));
-    eprintln!("repeats: {late} of {all} writes were answered after their leader had died, {repeated} were done before");
+    eprintln!("repeats: {late} of {all} writes completed after their leader had died, {repeated} were already applied");
     assert!(late > 0, "no kill hit a write");
 }

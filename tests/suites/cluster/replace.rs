@@ -1,4 +1,4 @@
-//! A node takes the place of another one in one command, and the cluster can do no less meanwhile than before.
+//! Replacing a node with one command, without reducing the cluster's availability in the meantime.
 
 use keyward_tests::cluster::Cluster;
 use keyward_tests::load::{self, Load, Targets};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-/// The id of a node, as the members show it.
+/// Returns the member id of `node`, as listed by the node `at`.
 fn id_of(cluster: &Cluster, at: usize, node: usize) -> String {
     let members = cluster.members(at).unwrap();
     let is_it = |member: &&Value| member["api_address"] == cluster.nodes[node].address;
@@ -15,7 +15,7 @@ fn id_of(cluster: &Cluster, at: usize, node: usize) -> String {
 }
 
 #[test]
-fn a_new_disk_takes_the_place_of_a_lost_one_at_the_same_address() {
+fn replaces_a_lost_node_at_the_same_address() {
     let mut cluster = Cluster::start(3);
     let lost = cluster.others(&[cluster.await_leader(&ALL).0])[0];
     let rest = cluster.others(&[lost]);
@@ -32,7 +32,7 @@ fn a_new_disk_takes_the_place_of_a_lost_one_at_the_same_address() {
     let (mut run, ()) = load::run(&targets, &load, |watch| {
         watch.progress(50);
         cluster.join(lost, &token).unwrap();
-        cluster.wait("the new one has the place", || {
+        cluster.wait("the new node has replaced the old one", || {
             let members = cluster.members(cluster.leader_among(&rest)?)?;
             let voters: Vec<_> = members.iter().filter(|member| member["role"] == "voter").collect();
             (members.len() == 3 && voters.iter().all(|voter| voter["id"] != old.as_str())).then_some(())
@@ -43,7 +43,7 @@ fn a_new_disk_takes_the_place_of_a_lost_one_at_the_same_address() {
     assert_eq!(run.troubled(), 0, "{:?}", run.troubles);
     run.look(&cluster, &ALL);
     run.judge("replace", 100);
-    // One more may be lost now.
+    // The cluster tolerates the loss of a node again.
     let leader = cluster.await_leader(&ALL).0;
     let other = cluster.others(&[leader, lost])[0];
     cluster.kill(other);
@@ -51,7 +51,7 @@ fn a_new_disk_takes_the_place_of_a_lost_one_at_the_same_address() {
 }
 
 #[test]
-fn a_node_that_still_runs_is_replaced_and_the_leader_dies_meanwhile() {
+fn replacement_of_a_running_node_survives_leader_failure() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.await_leader(&ALL).0;
     let old = cluster.others(&[leader])[0];
@@ -66,8 +66,8 @@ fn a_node_that_still_runs_is_replaced_and_the_leader_dies_meanwhile() {
     cluster.nodes.pop();
     cluster.kill(leader);
     let (_, election) = cluster.await_leader(&cluster.others(&[leader]));
-    eprintln!("replace: another leads {election:?} after the leader died");
-    cluster.wait("the next leader goes on", || {
+    eprintln!("replace: new leader elected {election:?} after the leader died");
+    cluster.wait("the next leader completes the replacement", || {
         let members = cluster.members(cluster.leader_among(&cluster.awake())?)?;
         let known = |id: &str| members.iter().any(|member| member["id"] == id);
         (members.len() == 3 && !known(&id)).then_some(())

@@ -1,4 +1,5 @@
-//! Nodes of two releases in one cluster: an upgrade under load, the way back, and what ends it.
+//! Clusters with nodes of two releases: rolling upgrade under load, rollback, and enabling a new format, which prevents
+//! rollback.
 
 use std::path::Path;
 
@@ -45,20 +46,20 @@ fn upgrade_from(format: u32) {
     run.look(&cluster, &ALL);
     run.judge(&name, 2 * ENOUGH as usize);
 
-    // Nothing was used that an older release does not know.
+    // The format in use is still that of the older release.
     let formats = |in_use: u32, known: u32| json!({"in_use": in_use, "known_by_all": known});
-    cluster.wait("all tell what they know", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
+    cluster.wait("all nodes report the new format", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
     if format == FORMAT {
-        // There is no newer format to enable, and so none that shuts the older release out.
+        // There is no newer format to enable, so the older release cannot be locked out.
         return;
     }
-    // One goes back, and a new one leads.
+    // Roll back one follower; the leader stays on the new release.
     let back = cluster.others(&[cluster.await_leader(&ALL).0])[0];
     cluster.stop(back);
     cluster.nodes[back].binary.clone_from(&older);
     cluster.restart(back);
     cluster.settle();
-    cluster.wait("it is known that it went back", || (told(&cluster)? == formats(format, format)).then_some(()));
+    cluster.wait("the leader sees the rollback", || (told(&cluster)? == formats(format, format)).then_some(()));
     let upgrade = |cluster: &Cluster| {
         let leader = cluster.await_leader(&ALL).0;
         cluster.client(leader).post("sys/cluster/formats", &json!({}))
@@ -71,12 +72,12 @@ fn upgrade_from(format: u32) {
     binary().clone_into(&mut cluster.nodes[back].binary);
     cluster.restart(back);
     cluster.settle();
-    cluster.wait("all know it again", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
+    cluster.wait("all nodes support the new format again", || (told(&cluster)? == formats(format, FORMAT)).then_some(()));
     upgrade(&cluster).expect(204);
     upgrade(&cluster).expect(204);
     assert_eq!(told(&cluster), Some(formats(FORMAT, FORMAT)));
 
-    // From here on no older release comes in, old or new.
+    // From now on the older release can neither restart as a member nor join.
     cluster.agree(&ALL);
     cluster.stop(back);
     cluster.nodes[back].binary.clone_from(&older);
@@ -90,19 +91,19 @@ fn upgrade_from(format: u32) {
     cluster.nodes[joiner].binary.clone_from(&older);
     let said = cluster.join(joiner, &token).unwrap_err();
     assert!(said.contains(&format!("format {FORMAT}, which this node's release of keyward does not know")), "{said}");
-    // The token was not spent on that.
+    // The failed join did not consume the token.
     binary().clone_into(&mut cluster.nodes[joiner].binary);
     cluster.join(joiner, &token).unwrap();
     cluster.settle();
 }
 
-/// What is said of the formats by whoever leads.
+/// Returns the format status reported by the leader.
 fn told(cluster: &Cluster) -> Option<Value> {
     let leader = cluster.leader_among(&cluster.awake())?;
     Some(cluster.ask(leader, "sys/cluster/members")?["data"]["formats"].clone())
 }
 
-/// Lets a node go on with another release, as an operator does.
+/// Restarts a node with another release, as an operator would.
 fn exchange(cluster: &mut Cluster, node: usize, release: &Path, targets: &Targets, watch: &Watch) {
     targets.set(cluster, &cluster.others(&[node]));
     watch.progress(ENOUGH);

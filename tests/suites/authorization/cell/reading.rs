@@ -1,4 +1,4 @@
-//! Cells of routes that show something.
+//! Cells for read and list routes.
 
 use std::collections::BTreeSet;
 
@@ -112,7 +112,7 @@ impl Cell<'_> {
         };
         let request = build(&top);
         let first = self.send(&request);
-        // Vault's lists do not say whether more follows.
+        // Vault's list responses do not indicate whether more pages follow.
         let may_go_on = route.context.channel == "native" || self.oracle.caller.kind.policy.limits_pages();
         let (mut text, mut next) = (first.text(), next_page(&request, &first).filter(|_| may_go_on));
         self.check_page_size(listing, &top, &secrets, &text);

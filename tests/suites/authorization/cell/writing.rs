@@ -1,4 +1,4 @@
-//! Cells of routes that change something. Root reads the state before and after.
+//! Cells for write routes. The root token reads the state before and after.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -118,7 +118,7 @@ impl Cell<'_> {
         claims
     }
 
-    /// Whether a plain route tells the caller of a secret whose value it may not read.
+    /// Whether a plain route reveals the secret's existence to a caller that may not read its value.
     fn may_count(&self, secret: &Target) -> bool {
         let (oracle, folder) = (&self.oracle, Target::new(secret.mount, secret.folder(), ""));
         // The secret may be deleted by now, so the right to list counts.
@@ -127,7 +127,7 @@ impl Cell<'_> {
         // An `egressOnly` secret is refused where a missing one is not found.
         let meets_guard =
             secret.stem == EGRESS && oracle.value(&Target::new(KV2, "dev/b", ""), Selector::Current).authorized;
-        // A write with `cas` tells whether the secret exists.
+        // A write with `cas` reveals whether the secret exists.
         let updates = oracle.change(secret, &Change::write("update", NEW, None)) != Verdict::Refused;
         self.knows(secret) || lists_all || meets_guard || updates
     }

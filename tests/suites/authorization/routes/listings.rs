@@ -116,8 +116,8 @@ fn found_by_label(oracle: &Oracle<'_>, top: &Target, secret: &Target) -> Parts {
     vec![("name", searchable(oracle, top, secret).and(oracle.metadata(secret).verdict()))]
 }
 
-/// A search need not enter a folder that a list filter may hide. Outside of its own mounts, the server finds folders by
-/// listing them as the caller, so it need not get past one that the caller may not list.
+/// A search need not enter a folder that a list filter may hide. In mounts that it does not store itself, the server
+/// finds folders by listing them as the caller, so it need not descend past one that the caller may not list.
 fn searchable(oracle: &Oracle<'_>, top: &Target, secret: &Target) -> Verdict {
     let folders = std::iter::once("").chain(secret.stem.match_indices('/').map(|(at, _)| &secret.stem[..=at]));
     let mut above = folders.filter(|folder| folder.len() >= top.path.len() && *folder != secret.folder());

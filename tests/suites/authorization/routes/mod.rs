@@ -1,4 +1,4 @@
-//! The columns of the matrix: every way to reach a secret, each with the question that the oracle answers for it.
+//! The columns of the matrix: every way to reach a secret, each with the oracle query that gives its expected result.
 
 mod reads;
 
@@ -33,7 +33,7 @@ const READ_ONLY: Mounts = &[YAML, FILE];
 /// Builds the request from the cell's target and, for copies and batches, a second secret.
 type Build = Box<dyn Fn(&Target, &Target) -> Request + Send + Sync>;
 type ExpectRead = Box<dyn Fn(&Oracle<'_>, &Target) -> Expected + Send + Sync>;
-/// Decides, for the listed folder and one secret below it, which parts of the secret the answer shows.
+/// Decides, for the listed folder and one secret below it, which parts of the secret the response shows.
 type ExpectParts = Box<dyn Fn(&Oracle<'_>, &Target, &Target) -> Vec<(&'static str, Verdict)> + Send + Sync>;
 type Decide = Box<dyn Fn(&Oracle<'_>, &Target, &Target) -> Verdict + Send + Sync>;
 
@@ -54,14 +54,14 @@ pub(crate) enum Check {
     Read(ExpectRead, Steps),
     List(Listing),
     Write(Write),
-    /// Asks for grants for the target and a second secret.
+    /// Requests grants for the target and a second secret.
     GrantBatch,
     Restore,
-    /// No right to secrets opens it.
+    /// An operator endpoint, which no right to secrets allows.
     Operator,
 }
 
-/// The requests that a read takes besides its own.
+/// The additional requests that a read needs.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Steps {
     None,
@@ -72,7 +72,7 @@ pub(crate) enum Steps {
     PresentGrantOfRoot,
 }
 
-/// The markers that an answer may and must show.
+/// The markers that a response may and must contain.
 pub(crate) struct Expected {
     pub(crate) verdict: Verdict,
     pub(crate) may: BTreeSet<String>,

@@ -196,7 +196,7 @@ fn read(
     Route::new(name, mounts, "read", move |secret, _| request(secret), Check::Read(Box::new(expected), Steps::None))
 }
 
-/// The answer may show the markers in `may`, and must show those of them that begin with `marker-<part>`.
+/// The response may show the markers in `may`, and must show those of them that begin with `marker-<part>`.
 fn shown(verdict: Verdict, may: BTreeSet<String>, part: &str) -> Expected {
     let is_required = |marker: &&String| !part.is_empty() && marker.starts_with(&format!("marker-{part}"));
     Expected { verdict, must: may.iter().filter(is_required).cloned().collect(), may }
@@ -222,7 +222,7 @@ fn wrapped_value(oracle: &Oracle<'_>, secret: &Target) -> Expected {
     shown(oracle.wrapped_value(secret), parts.map(|part| secret.marker(part)).into(), "value")
 }
 
-/// Like `GET data/`, the answer has the labels as well.
+/// Like `GET data/`, the response includes the labels.
 fn subkeys(oracle: &Oracle<'_>, secret: &Target, selector: Selector) -> Expected {
     let verdict = if secret.mount.is_versioned() {
         // An alias also obeys the parameter rules of `data/` on `version`.

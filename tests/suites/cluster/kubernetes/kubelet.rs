@@ -1,5 +1,5 @@
-//! Runs the pods of the manifest as a kubelet would: each with its own network, host name and read-only root, as the manifest's
-//! user, with its volumes. Names come from a file of hosts alone.
+//! Runs the manifest's pods as a kubelet would: each with its own network, host name, volumes and read-only root, as
+//! the manifest's user. Names resolve only through a hosts file.
 
 use std::fs::{self, Permissions};
 use std::net::Ipv4Addr;
@@ -16,18 +16,18 @@ use tempfile::TempDir;
 
 use super::manifest::{Manifest, list, text};
 
-/// What `deploy/container/Containerfile` sets.
+/// Environment variables set by `deploy/container/Containerfile`.
 const IMAGE_VARIABLES: [&str; 2] = ["PATH=/usr/bin", "HOME=/home/keyward"];
-/// Addresses that pods can get; none is given twice.
+/// Number of pod addresses available; none is reused.
 const ADDRESSES: usize = 8;
 
 pub(crate) struct Kubelet {
     pub(crate) manifest: Manifest,
     /// The files of the Secret, for pods that start from now on.
     pub(crate) secret: Vec<(&'static str, String)>,
-    /// Changes the files of the ConfigMap, as its user would.
+    /// Edits the files of the ConfigMap, as an operator would.
     pub(crate) configure: fn(&str) -> String,
-    /// Makes the requests of probes, which trust any certificate.
+    /// HTTP client for probes, which accept any certificate.
     pub(crate) http: Client,
     pods: Vec<Pod>,
     used: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Kubelet {
 #[derive(Default)]
 struct Pod {
     process: Option<Child>,
-    /// Which of the network's namespaces it has.
+    /// Index of the pod's network namespace.
     place: usize,
 }
 
@@ -70,19 +70,20 @@ impl Kubelet {
         self.network.address(self.pods[pod].place)
     }
 
-    /// From now on the name of each first pod leads to the address of the second, and no other name resolves.
+    /// Replaces the DNS records. For each pair, the first pod's name resolves to the second pod's address; no other
+    /// name resolves.
     pub(crate) fn publish(&self, names: &[(usize, usize)]) {
         let line =
             |(name, at): &(usize, usize)| format!("{} {}\n", self.address(*at), self.manifest.host(&self.name(*name)));
         fs::write(self.folder.path().join("hosts"), names.iter().map(line).collect::<String>()).unwrap();
     }
 
-    /// Every name leads to its pod.
+    /// Makes every pod's name resolve to its own address.
     pub(crate) fn publish_all(&self) {
         self.publish(&(0..self.pods.len()).map(|pod| (pod, pod)).collect::<Vec<_>>());
     }
 
-    /// Starts a pod under an address that nobody had before.
+    /// Starts a pod with a previously unused address.
     pub(crate) fn start(&mut self, pod: usize) {
         self.pods[pod].place = self.used;
         self.used += 1;
@@ -138,7 +139,7 @@ impl Kubelet {
         IMAGE_VARIABLES.into_iter().map(str::to_owned).chain(own).collect()
     }
 
-    /// The folder of a volume. All belong to root, and to the pod's `fsGroup`.
+    /// Creates the directory of a volume, owned by root and the pod's `fsGroup`.
     fn volume(&self, pod: usize, name: &str, own: &Path) -> PathBuf {
         let group = text(&self.manifest.pod()["securityContext"]["fsGroup"]).parse().unwrap();
         let give = |path: &Path, mode| {
@@ -176,7 +177,7 @@ impl Kubelet {
         self.folder.path().join(format!("claim-{pod}"))
     }
 
-    /// Ends a pod with its machine: its address says nothing any more, not even that connections are closed.
+    /// Simulates a machine failure: the pod's address drops all traffic, so peers do not even see connections close.
     pub(crate) fn kill(&mut self, pod: usize) {
         self.network.unplug(self.pods[pod].place);
         let mut process = self.pods[pod].process.take().unwrap();
@@ -184,12 +185,12 @@ impl Kubelet {
         process.wait().unwrap();
     }
 
-    /// Ends a pod as `kubectl delete` does; it must end well, within its grace period.
+    /// Stops a pod as `kubectl delete` does. It must exit successfully within its grace period.
     pub(crate) fn delete(&mut self, pod: usize) {
         let grace = Duration::from_secs(text(&self.manifest.pod()["terminationGracePeriodSeconds"]).parse().unwrap());
         let process = self.pods[pod].process.as_mut().unwrap();
         assert!(Command::new("kill").arg(process.id().to_string()).status().unwrap().success());
-        assert!(suite::wait_for("the pod ends", grace, || process.try_wait().unwrap()).0.success());
+        assert!(suite::wait_for("the pod exits", grace, || process.try_wait().unwrap()).0.success());
         self.kill(pod);
     }
 
@@ -215,7 +216,7 @@ impl Kubelet {
         answer.is_ok_and(|answer| answer.status().is_success())
     }
 
-    /// What all starts of a pod have written.
+    /// Returns the output of all runs of a pod.
     pub(crate) fn log(&self, pod: usize) -> String {
         fs::read_to_string(self.log_file(pod)).unwrap_or_default()
     }

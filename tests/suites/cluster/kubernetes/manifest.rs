@@ -1,4 +1,4 @@
-//! The objects of `deploy/kubernetes/keyward.yaml`. Every scalar is a text.
+//! The objects of `deploy/kubernetes/keyward.yaml`. All scalars are parsed as strings.
 
 use keyward_tests::suite;
 use saphyr_parser::{Event, Parser};
@@ -45,7 +45,8 @@ impl Manifest {
         &self.pod()["containers"][0]
     }
 
-    /// The name of a pod in the cluster's DNS. It has one before it is ready only behind such a Service.
+    /// Returns a pod's DNS name. It resolves before the pod is ready only with a headless Service that publishes
+    /// not-ready addresses.
     pub(crate) fn host(&self, pod: &str) -> String {
         let service = self.object("Service", text(&self.set()["spec"]["serviceName"]));
         assert_eq!(service["spec"]["clusterIP"], "None");
@@ -54,7 +55,7 @@ impl Manifest {
         format!("{pod}.{}.{}.svc", text(&service["metadata"]["name"]), text(&service["metadata"]["namespace"]))
     }
 
-    /// The container's variables, and its command with them put in.
+    /// Returns the container's environment variables, and its command with them substituted.
     pub(crate) fn command(&self, pod: &str) -> (Vec<(&str, String)>, Vec<String>) {
         let container = self.container();
         let variables: Vec<_> = list(&container["env"])
@@ -71,7 +72,7 @@ impl Manifest {
         (variables, words)
     }
 
-    /// What a probe asks for at this address.
+    /// Returns the URL that a probe requests at this address.
     pub(crate) fn probe(&self, kind: &str, address: std::net::Ipv4Addr) -> String {
         let get = &self.container()[kind]["httpGet"];
         let port = list(&self.container()["ports"]).find(|port| port["name"] == get["port"]).unwrap();
@@ -80,7 +81,7 @@ impl Manifest {
 }
 
 pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("a text is expected in the manifest, not {value}"))
+    value.as_str().unwrap_or_else(|| panic!("a string is expected in the manifest, not {value}"))
 }
 
 pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
