@@ -1,5 +1,5 @@
-//! The audit of a whole cluster: its nodes remember where each of their streams stands, so that an edit, a cut end and a
-//! second history of any of them is found, in which file and from which record on.
+//! Cluster-wide audit verification. The cluster stores the head of each node's audit stream, so edits, truncation and
+//! forks are detected, along with the file and the first affected record.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 const ALL: [usize; 3] = [0, 1, 2];
 
-/// `keyward audit …` against a node.
+/// Runs `keyward audit …` against a node.
 fn audit(cluster: &Cluster, node: usize, arguments: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.arg("audit").args(arguments).env_clear();
@@ -23,7 +23,7 @@ fn audit(cluster: &Cluster, node: usize, arguments: &[&str]) -> Output {
     command.env("HOME", cluster.folder()).output().unwrap()
 }
 
-/// The verdict over copies of all nodes' files.
+/// Runs `keyward audit verify` on the audit directories. Returns the exit code and the report.
 fn verify(folders: &[PathBuf], heads: &Path) -> (Option<i32>, Value) {
     let mut command = Command::new(binary());
     let output = command.args(["audit", "verify", "--heads"]).arg(heads).args(folders).env_clear().output().unwrap();
@@ -32,7 +32,7 @@ fn verify(folders: &[PathBuf], heads: &Path) -> (Option<i32>, Value) {
     (output.status.code(), serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}{told}")))
 }
 
-/// The one finding of a report: its stream's folder, `seq`, kind and file.
+/// Returns a report's first finding: the stream's directory, `seq`, kind and file.
 fn finding(report: &Value) -> (String, u64, String, String) {
     let mut found = Vec::new();
     for stream in report["streams"].as_array().unwrap() {
@@ -66,7 +66,7 @@ fn newest(folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn what_was_done_to_the_files_of_any_node_is_found() {
+fn detects_tampering_with_any_nodes_audit_files() {
     let mut cluster = Cluster::start(3);
     for node in ALL {
         for number in 0..10 {
@@ -74,7 +74,7 @@ fn what_was_done_to_the_files_of_any_node_is_found() {
             cluster.client(node).get("secret/data/app").expect(200);
         }
     }
-    // Every node's head comes to all nodes.
+    // Every node's head is replicated to all nodes.
     cluster.wait("the heads of all nodes", || {
         let all = ALL.iter().all(|node| {
             let told = cluster.client(*node).get("sys/audit-heads").expect(200).json();
@@ -113,7 +113,7 @@ fn what_was_done_to_the_files_of_any_node_is_found() {
         let (code, report) = verify(&folders, &heads);
         assert_eq!((code, report["streams"].as_array().unwrap().len()), (Some(0), 3), "{report:#}");
 
-        // One member of one record.
+        // Edit one field of one record.
         let folders = place("edited");
         let file = newest(&folders[node]);
         let text = std::fs::read_to_string(&file).unwrap();
@@ -127,7 +127,7 @@ fn what_was_done_to_the_files_of_any_node_is_found() {
         assert_eq!((code, kind.as_str(), seq), (Some(1), "hash_mismatch", at as u64 + 1), "{report:#}");
         assert_eq!((PathBuf::from(folder), PathBuf::from(named)), (folders[node].clone(), file));
 
-        // The end, cleanly between two records.
+        // Truncate at a record boundary.
         let folders = place("cut");
         let file = newest(&folders[node]);
         std::fs::write(&file, lines[..15].concat()).unwrap();
@@ -136,7 +136,7 @@ fn what_was_done_to_the_files_of_any_node_is_found() {
         assert_eq!((code, kind.as_str(), seq), (Some(1), "gap", 16), "{report:#}");
         assert_eq!(PathBuf::from(folder), folders[node]);
 
-        // All of it.
+        // Delete the whole stream.
         let folders = place("gone");
         std::fs::remove_dir_all(&folders[node]).unwrap();
         std::fs::create_dir(&folders[node]).unwrap();
@@ -146,8 +146,8 @@ fn what_was_done_to_the_files_of_any_node_is_found() {
 }
 
 #[test]
-fn a_node_whose_end_was_cut_off_does_not_go_on() {
-    // A start may add about six records: the stream reaches the remembered head again, or passes it.
+fn node_with_a_truncated_audit_log_refuses_to_run() {
+    // Startup may add about six records, so the stream either reaches the stored head again or passes it.
     [6, 2].into_iter().for_each(does_not_go_on_without);
 }
 
@@ -158,19 +158,19 @@ fn does_not_go_on_without(records: usize) {
     for number in 0..20 {
         cluster.client(victim).post("secret/data/app", &json!({"data": {"n": number}})).expect(200);
     }
-    // The stop gives the last head away: nobody has to wait for it.
+    // A clean stop publishes the last head, so there is no need to wait for it.
     cluster.stop(victim);
     let folder = cluster.nodes[victim].data.join("audit");
     let file = newest(&folder);
     let text = std::fs::read_to_string(&file).unwrap();
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     std::fs::write(&file, lines[..lines.len() - records].concat()).unwrap();
-    // It may have to hear of the head first: then it comes up, and ends by itself as soon as its state says so. By then its new
-    // records may have passed that head, and must not take its place.
+    // The node may not have the head yet. It then starts, and exits as soon as the head is replicated to it. Its new
+    // records may have passed that head by then, and must not replace it.
     let told = cluster.try_restart(victim).map_or_else(|told| told, |()| cluster.await_end(victim));
     assert!(told.contains("its end was cut off") && told.contains("incarnation"), "{told}");
 
-    // With its files put back it goes on.
+    // With its files restored, the node starts normally.
     std::fs::write(&file, &text).unwrap();
     cluster.restart(victim);
     cluster.settle();
@@ -178,7 +178,7 @@ fn does_not_go_on_without(records: usize) {
 }
 
 #[test]
-fn a_second_history_of_a_node_is_found() {
+fn detects_a_forked_audit_log() {
     let mut cluster = Cluster::start(3);
     let node = 1;
     cluster.client(node).post("secret/data/app", &json!({"data": {"n": 1}})).expect(200);
@@ -189,7 +189,7 @@ fn a_second_history_of_a_node_is_found() {
     cluster.settle();
     cluster.client(node).get("secret/data/app").expect(200);
     cluster.stop(node);
-    // Somebody who has the node's key goes on with a copy of its files.
+    // Fork the stream: append to a copy of the files with the node's own key.
     let identity: Value = serde_json::from_slice(&std::fs::read(data.join("identity.json")).unwrap()).unwrap();
     let seed = STANDARD.decode(identity["audit_key"].as_str().unwrap()).unwrap();
     let options = Options {
@@ -211,12 +211,12 @@ fn a_second_history_of_a_node_is_found() {
 
     let nobody = cluster.folder().join("none");
     std::fs::write(&nobody, "").unwrap();
-    assert_eq!(verify(std::slice::from_ref(&twin), &nobody).0, Some(0), "it is well formed by itself");
+    assert_eq!(verify(std::slice::from_ref(&twin), &nobody).0, Some(0), "the fork is valid on its own");
     let (code, report) = verify(&[data.join("audit"), twin.clone()], &nobody);
     let (_, seq, kind, file) = finding(&report);
     assert_eq!((code, kind.as_str(), seq), (Some(1), "fork", common + 1), "{report:#}");
     assert!(file.starts_with(cluster.folder().to_str().unwrap()), "{file}");
-    // The heads say which of them is the true one.
+    // The stored heads identify the genuine stream.
     let heads = cluster.folder().join("heads");
     std::fs::write(&heads, audit(&cluster, 0, &["heads"]).stdout).unwrap();
     let mut all: Vec<PathBuf> = [0, 2].iter().map(|other| cluster.nodes[*other].data.join("audit")).collect();

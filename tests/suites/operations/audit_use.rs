@@ -1,5 +1,4 @@
-//! The audit answers questions: who read a secret, what did a token do; and it can be followed while it is written, by people
-//! and by what ships logs.
+//! Searching the audit log by secret and by token, tailing it, and streaming it to log shippers.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -47,7 +46,7 @@ fn token(client: &mut Client, name: &str) -> (String, String) {
 }
 
 #[test]
-fn who_read_a_secret_and_what_a_token_did() {
+fn searches_by_secret_and_by_token() {
     let server = Server::dev();
     let mut root = server.client();
     root.put("sys/policies/acl/app", &json!({"policy": "path \"secret/data/app\" { capabilities = [\"read\"] }"}))
@@ -61,7 +60,7 @@ fn who_read_a_secret_and_what_a_token_did() {
     let search = |token: &str, arguments: &[&str]| {
         audit(&server.address, token, &[&["search"], arguments].concat()).output().unwrap()
     };
-    // Who read secret/app? The files are found by asking the server.
+    // Search by secret. The CLI gets the audit directory from the server.
     let read = lines(&search(ROOT, &["-secret=secret/app", "-action=read", "-since=1h", "-format=json"]));
     assert_eq!(read.len(), 1, "{read:?}");
     assert_eq!(
@@ -75,7 +74,7 @@ fn who_read_a_secret_and_what_a_token_did() {
         assert!(row.contains(part), "{table}");
     }
 
-    // What did this token do? Also after its end, when nobody knows its name any more.
+    // Search by token, which also works after revocation, when its name can no longer be resolved.
     root.post("auth/token/revoke-accessor", &json!({"accessor": accessor})).expect(204);
     let done = lines(&search(ROOT, &[&format!("-token-accessor={accessor}"), "-format=json"]));
     let what: Vec<_> =
@@ -85,7 +84,7 @@ fn who_read_a_secret_and_what_a_token_did() {
     assert_eq!(denied.len(), 1);
     assert!(search(ROOT, &["-secret=secret/app", "-until=1h"]).stdout.is_empty());
 
-    // Who may not resolve names searches by what the records have, and is told why.
+    // A caller that may not resolve names can search only the raw record fields, and gets an explanation.
     let (nobody, _) = token(&mut root, "nobody");
     let refused = search(&nobody, &["-secret=secret/app"]);
     assert!(!refused.status.success());
@@ -96,13 +95,13 @@ fn who_read_a_secret_and_what_a_token_did() {
     assert!(lines(&plain).iter().all(|one| one["resolved"] == json!({})));
     assert!(String::from_utf8_lossy(&plain.stderr).contains("references are shown as they are"));
 
-    // Each look-up is in the audit itself.
+    // Each lookup is itself audited.
     let resolved = lines(&search(ROOT, &["-secret=secret/app", "-action=audit_resolve", "-format=json"]));
     assert!(resolved.len() >= 2, "{resolved:?}");
 }
 
 #[test]
-fn the_files_of_all_nodes_are_searched_as_one() {
+fn search_merges_the_files_of_all_nodes() {
     let cluster = Cluster::start(3);
     for node in 0..3 {
         cluster.client(node).post("secret/data/app", &json!({"data": {"n": node}})).expect(200);
@@ -120,7 +119,7 @@ fn the_files_of_all_nodes_are_searched_as_one() {
 }
 
 #[test]
-fn damaged_and_unreadable_files_are_named() {
+fn reports_damaged_and_unreadable_files() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let mut server = Server::durable(&data);
@@ -138,7 +137,7 @@ fn damaged_and_unreadable_files_are_named() {
     let told = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{told}");
     assert!(told.contains(&format!("{} at byte 0", file.display())) && told.contains("may be missing"), "{told}");
-    assert!(!output.stdout.is_empty(), "the search went on");
+    assert!(!output.stdout.is_empty(), "the search continues past the damage");
 
     fs::set_permissions(&files, fs::Permissions::from_mode(0o000)).unwrap();
     let output = subject_to_file_modes(audit(&other.address, ROOT, &["search", "-from", &from])).output().unwrap();
@@ -147,7 +146,7 @@ fn damaged_and_unreadable_files_are_named() {
 }
 
 #[test]
-fn a_tail_follows_over_the_change_of_files() {
+fn tail_follows_across_file_rotation() {
     let folder = tempfile::tempdir().unwrap();
     let config = configuration(folder.path(), "segment_bytes = 1048576");
     let server = Server::start(&["--config", &config]);
@@ -179,7 +178,7 @@ fn a_tail_follows_over_the_change_of_files() {
     assert_eq!(newest.len(), 3);
 }
 
-/// A configuration file of a server in this folder, with these lines on its audit.
+/// Writes a server configuration into `dir`, with `audit` as its `[audit]` section. Returns its path.
 fn configuration(folder: &Path, audit: &str) -> String {
     let (path, data) = (folder.join("keyward.toml"), folder.join("data"));
     let listen = "[listen]\naddress = \"127.0.0.1:0\"\ntls = \"plain\"";
@@ -217,11 +216,11 @@ fn the_plain_stream_has_every_record_once() {
     let streamed = read(&folder.path().join("audit.jsonl.1")) + &read(&stream);
     let files = fs::read_dir(folder.path().join("data/audit")).unwrap().map(|file| file.unwrap().path());
     let files = files.filter(|path| path.extension().is_some_and(|end| end == "jsonl"));
-    assert!(streamed == files.map(|file| read(&file)).collect::<String>(), "the stream is not what the audit has");
+    assert!(streamed == files.map(|file| read(&file)).collect::<String>(), "the stream differs from the audit files");
 }
 
 #[test]
-fn standard_output_has_records_alone() {
+fn stdout_contains_only_audit_records() {
     let folder = tempfile::tempdir().unwrap();
     let config = configuration(folder.path(), "stream = \"stdout\"");
     let mut command = Command::new(binary());

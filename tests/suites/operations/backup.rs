@@ -1,4 +1,5 @@
-//! Backup and restore with the real binary: a cluster that is lost, every seal, bad files, crashes, single secrets, and `vault`.
+//! Backup and restore with the real binary: loss of a cluster, every seal type, invalid files, crashes, individual
+//! secrets, and the `vault` CLI.
 
 use std::fs;
 use std::io::Write as _;
@@ -18,7 +19,7 @@ use keyward_tests::{archive, suite};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Runs a command line in `folder`. Either way it returns all that was printed.
+/// Runs a command line in `dir`. Returns stdout and stderr combined, on success and on failure.
 fn run(
     program: &Path,
     folder: &Path,
@@ -61,7 +62,7 @@ fn lines(keys: &Value) -> String {
     keys.as_array().unwrap().iter().map(|key| format!("{}\r\n", key.as_str().unwrap())).collect()
 }
 
-/// A single node whose data folder is `name` in the folder in which commands run.
+/// A single node whose data directory is `name` inside the commands' working directory.
 struct Node<'a> {
     server: Server,
     folder: &'a Path,
@@ -77,7 +78,7 @@ impl<'a> Node<'a> {
         Self { server, folder: folder.path(), data, token: token.to_owned() }
     }
 
-    /// Initialised and unsealed, with `secret/kept`; also what init answered.
+    /// Starts, initialises and unseals a node, and writes `secret/kept`. Also returns the init response.
     fn filled(folder: &'a TempDir, name: &str, seal: &str, init: &Value) -> (Self, Value) {
         let mut node = Self::start(folder, name, seal, "");
         let made = node.client().put("sys/init", init).expect(200).json();
@@ -109,9 +110,9 @@ impl<'a> Node<'a> {
         self.server = Server::durable(&self.data);
     }
 
-    /// The value of `secret/kept`, once the node serves.
+    /// Waits until the node serves requests and returns the value of `secret/kept`.
     fn kept(&self) -> Value {
-        suite::wait_for("it serves", SETTLE_MAX, || (self.client().get("sys/mounts").status != 503).then_some(()));
+        suite::wait_for("the node serves requests", SETTLE_MAX, || (self.client().get("sys/mounts").status != 503).then_some(()));
         get(&mut self.client(), "kept")
     }
 }
@@ -151,7 +152,7 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
         acknowledged
     });
     took("backed up");
-    assert_ne!(counts(), acknowledged, "writes went on");
+    assert_ne!(counts(), acknowledged, "writes continued during the backup");
     let file = fs::read(folder.join("all.snap")).unwrap();
     assert!(archive::members(&file).len() > 6, "several parts");
     assert!(!file.windows(9).any(|bytes| bytes == b"plain-nam" || bytes == b"plain-val"));
@@ -182,7 +183,7 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
         let listed = client.list(&format!("secret/metadata/plain-name{writer}")).expect(200).json();
         let found = listed["data"]["keys"].as_array().unwrap().len() as u64;
         assert!(found >= acknowledged);
-        // No gap either: the backup is of one moment.
+        // There are no gaps, because the backup is a point-in-time snapshot.
         (0..found).for_each(|n| assert_eq!(get(&mut client, &format!("plain-name{writer}/{n}")), value(writer, n)));
     }
     took("read back");
@@ -192,7 +193,7 @@ fn a_cluster_is_backed_up_under_load_lost_and_restored() {
     cluster.agree(&[0, 1, 2]);
     assert!(!keyward(1, &root, "status").unwrap().contains("Paused"));
 
-    // A folder is destroyed by accident, and comes back through a follower.
+    // Destroy a folder, then restore it through a follower.
     let follower = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
     let mut client = cluster.client(follower);
     (0..50).for_each(|n| drop(client.delete(&format!("secret/metadata/plain-name0/{n}")).expect(204)));
@@ -229,7 +230,7 @@ fn every_seal_opens_its_backup() {
 
         let mut new = Node::start(&folder, "new", seal, &old.token);
         says(&new.typing("operator restore a.snap", "another").unwrap_err(), &["does not open", needs]);
-        // Shares as they were printed.
+        // Shares in the form in which they were printed.
         let label = if seal == "passphrase" { "" } else { "Unseal Key 1: " };
         let printed: Vec<_> = keys.lines().map(|line| format!("{label}{line}")).collect();
         fs::write(folder.path().join("keys"), printed.join("\n")).unwrap();
@@ -244,7 +245,7 @@ fn every_seal_opens_its_backup() {
         new.unseal(&keys);
         assert_eq!(new.kept(), "old");
 
-        // The keys come afterwards, and after a crash between the two halves of the restore.
+        // Supply the keys later, after a crash between the two phases of the restore.
         let mut later = Node::start(&folder, "later", seal, &old.token);
         says(&later.keyward("operator restore -unseal-later a.snap").unwrap(), &["operator unseal"]);
         later.crash();
@@ -261,7 +262,7 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
     let (folder, shape) = (TempDir::new().unwrap(), json!({ "secret_shares": 1, "secret_threshold": 1 }));
     let (mut old, made) = Node::filled(&folder, "old", "shamir", &shape);
     let first = lines(&made["keys"]);
-    // A rekey without verification keeps the previous shares for a while, and so does the backup.
+    // A rekey without verification keeps the previous shares valid for a while, and the backup includes them.
     let nonce = old.client().put("sys/rekey/init", &shape).expect(200).json()["nonce"].take();
     let rekeyed = old.client().put("sys/rekey/update", &json!({ "nonce": nonce, "key": first.trim() })).expect(200);
     let second = lines(&rekeyed.json()["keys"]);
@@ -285,7 +286,7 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
         assert!(seals(&new) == both && new.server.seal_status()["type"] == "shamir");
     }
 
-    // In place, and on a node that has opened its port for others.
+    // Restore in place, on a node that has opened its cluster port.
     let void = old.keyward("operator join-token").unwrap();
     put(&mut old.client(), "kept", "later");
     old.keyward("operator raft snapshot restore rekeyed.snap").unwrap();
@@ -297,10 +298,10 @@ fn a_second_seal_restores_and_replaced_shares_stay_replaced() {
     assert!(!old.keyward("operator seals list").unwrap().contains("previous"));
 }
 
-/// With its first join token a node gets an address in Raft. That changes the members, and leaves it the only one.
+/// The first join token gives a node a Raft address. That is a membership change, but the node remains the only member.
 #[test]
-fn a_single_node_is_never_told_that_it_is_one_of_several() {
-    // The change is over within a millisecond or two: one node alone would mostly miss it.
+fn single_node_is_not_mistaken_for_a_cluster_during_a_membership_change() {
+    // The change takes only a millisecond or two, so a single attempt would usually miss it.
     for _ in 0..12 {
         let folder = TempDir::new().unwrap();
         let (node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
@@ -316,7 +317,7 @@ fn a_single_node_is_never_told_that_it_is_one_of_several() {
 }
 
 #[test]
-fn tokens_go_on_or_end_and_no_store_is_called_before_resume() {
+fn restore_keeps_or_revokes_tokens_and_pauses_external_stores() {
     let (folder, store) = (TempDir::new().unwrap(), Server::dev());
     let (old, _) = Node::filled(&folder, "old", "key_file", &json!({}));
     let mount = json!({ "type": "openbao", "store": { "address": store.address, "mount": "secret", "token": ROOT } });
@@ -338,7 +339,7 @@ fn tokens_go_on_or_end_and_no_store_is_called_before_resume() {
     new.keyward("operator resume").unwrap();
     new.client().put("legacy/data/a", &json!({ "data": { "v": "x" } })).expect(200);
 
-    // This node has a key file of its own already. It keeps it, and the old one opens its backups, too.
+    // This node already has its own key file. It keeps it, and the old key also opens its backups.
     let mut clean = Node::start(&folder, "clean", "key_file", "");
     fs::create_dir_all(clean.data.join("seal")).unwrap();
     fs::write(clean.data.join("seal/key"), "A".repeat(43) + "=").unwrap();
@@ -363,7 +364,7 @@ fn bad_backups_and_a_kill_change_nothing() {
     old.keyward("operator backup a.snap").unwrap();
     let (file, key) = (fs::read(folder.path().join("a.snap")).unwrap(), suite::read(old.data.join("seal/key")));
     let flipped = |at: usize| [&file[..at], &[file[at] ^ 1], &file[at + 1..]].concat();
-    // The ten bytes of the gzip header say nothing about the content.
+    // Skip the 10-byte gzip header, which does not affect the content.
     for at in (10..file.len()).step_by(13).chain(file.len() - 13..file.len()) {
         assert!(matches!(format::check(&file[..at]), Err(BackupError::Cut(_))), "cut at {at}");
         assert!(format::check(&flipped(at)[..]).is_err(), "flipped at {at}");
@@ -408,7 +409,7 @@ fn bad_backups_and_a_kill_change_nothing() {
     assert!(old.server.seal_status()["paused"].is_null() && !new.data.join("seal/key").exists());
 
     let staged = new.data.join("state/restore");
-    suite::wait_for("nothing is left", SETTLE_MAX, || (!staged.exists()).then_some(()));
+    suite::wait_for("the staged files are removed", SETTLE_MAX, || (!staged.exists()).then_some(()));
     let mut upload = TcpStream::connect(new.server.address.trim_start_matches("http://")).unwrap();
     let (key, length) = (key.trim(), file.len());
     write!(
@@ -455,7 +456,7 @@ fn a_kill_while_the_state_is_installed_leaves_all_or_nothing() {
 }
 
 #[test]
-fn secrets_come_back_as_new_versions_under_their_policies() {
+fn restores_secrets_as_new_versions_subject_to_policies() {
     let folder = TempDir::new().unwrap();
     let (mut node, _) = Node::filled(&folder, "old", "key_file", &json!({}));
     let mut client = node.client();

@@ -1,4 +1,4 @@
-//! `keyward doctor` on real nodes: healthy, and with one fault after the other.
+//! `keyward doctor` against real nodes, both healthy and with successive faults.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 const ALL: [usize; 3] = [0, 1, 2];
 
 #[test]
-fn a_cluster_that_falls_apart_is_diagnosed_at_each_step() {
+fn diagnoses_each_step_of_a_cluster_failure() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.await_leader(&ALL).0;
     let [one, other] = cluster.others(&[leader])[..] else { panic!() };
-    // The policy of the manual is enough.
+    // The policy given in the documentation is sufficient.
     let page = suite::read(suite::root().join("docs/operate/doctor.md"));
     let policy = page.lines().filter(|line| line.starts_with("path \"")).collect::<Vec<_>>().join("\n");
     cluster.client(leader).put("sys/policies/acl/doctor", &json!({"policy": policy})).expect(204);
@@ -39,7 +39,7 @@ fn a_cluster_that_falls_apart_is_diagnosed_at_each_step() {
     has(&doctor(&cluster.nodes[one].address, "", &[]), "warn token: there is no token");
     has(&doctor(&cluster.nodes[one].address, "s.wrong", &[]), "warn token: the token is invalid");
 
-    // The sealed node itself is asked, and the others are found through it.
+    // Query the sealed node itself; the other nodes are discovered through it.
     cluster.client(one).put("sys/seal", &json!({})).expect(204);
     has(&until(&cluster, one, &format!("fail seal node{one}: sealed")), &format!("ok seal node{other}:"));
 
@@ -52,7 +52,7 @@ fn a_cluster_that_falls_apart_is_diagnosed_at_each_step() {
 }
 
 #[test]
-fn the_files_of_a_server_are_checked_also_when_it_is_down() {
+fn checks_files_even_when_the_server_is_down() {
     let folder = tempfile::tempdir().unwrap();
     let [data, key, config] = ["data", "key", "keyward.toml"].map(|name| folder.path().join(name));
     let settings =
@@ -66,7 +66,7 @@ fn the_files_of_a_server_are_checked_also_when_it_is_down() {
     let look = || doctor(&address, &root, &[&flag]);
     has(&look(), "ok permissions:");
 
-    // The server runs well, and would not start again.
+    // The server is healthy now but would fail to restart.
     assert!(!look().contains("wrong key"));
     fs::write(&key, format!("{}A=\n", "k".repeat(42))).unwrap();
     has(&look(), "its key file holds a wrong key");
@@ -90,7 +90,7 @@ fn the_files_of_a_server_are_checked_also_when_it_is_down() {
 }
 
 #[test]
-fn a_disk_that_fills_is_a_warning_first() {
+fn filling_disk_warns_before_it_fails() {
     let Some(disk) = Disk::of_mib(512) else { return };
     let server = Server::on_disk(&disk);
     let root = server.initialise();
@@ -119,7 +119,8 @@ fn keyward(address: &str, token: &str, arguments: &[&str]) -> (i32, String) {
     (done.status.code().unwrap(), String::from_utf8(done.stdout).unwrap())
 }
 
-/// The findings, each as a line `status check node: what`. Asserts what holds for every report.
+/// Runs the doctor and returns its findings, one `status check node: what` line each. Asserts the invariants of every
+/// report.
 fn doctor(address: &str, token: &str, flags: &[&str]) -> String {
     let (code, output) = keyward(address, token, &[&["doctor", "-format=json"], flags].concat());
     assert!(token.is_empty() || !output.contains(token));

@@ -1,4 +1,4 @@
-//! Data folders that earlier versions wrote open whole. `tests/formats/write.py` makes one of each format.
+//! Data directories written by earlier versions open without loss. `tests/formats/write.py` generates one per format.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,10 +9,10 @@ use keyward_tests::suite;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Members whose values are of the request or of the moment, count what is done, or tell the version that answers.
+/// Fields excluded from the comparison: they depend on the request, the time, usage counts or the server version.
 const PASSING: [&str; 6] = ["request_id", "ttl", "warnings", "encryptions", "num_uses", "running_plugin_version"];
 
-/// Fails unless all that `before` says is in `now`, which may say more.
+/// Asserts that `now` contains everything in `before`. It may have additional fields.
 fn assert_kept(before: &Value, now: &Value, at: &str) {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
@@ -25,7 +25,7 @@ fn assert_kept(before: &Value, now: &Value, at: &str) {
     }
 }
 
-/// Asks what the folder's first server was asked.
+/// Replays the requests recorded against the original server and compares the responses.
 fn compare(server: &Server, answers: &[Value]) {
     for asked in answers {
         let text = |name: &str| asked[name].as_str().unwrap();
@@ -37,7 +37,7 @@ fn compare(server: &Server, answers: &[Value]) {
     }
 }
 
-/// A data folder of this format, and what its server answered.
+/// Unpacks the data directory of a format, and returns it with the recorded responses.
 fn unpack(format: &Path) -> (TempDir, Value) {
     let folder = tempfile::tempdir().unwrap();
     let unpacked =
@@ -49,7 +49,7 @@ fn unpack(format: &Path) -> (TempDir, Value) {
 fn opens_whole(format: &Path) {
     let (folder, known) = unpack(format);
     let data = folder.path().join("data");
-    // What is wrapped opens once; it is the last one.
+    // The last request unwraps a response, which works only once.
     let (wrapped, reads) = known["answers"].as_array().unwrap().split_last().unwrap();
 
     for start in 1..=2 {
@@ -57,7 +57,7 @@ fn opens_whole(format: &Path) {
         compare(&server, reads);
         let mut root = server.client().with_token(known["root_token"].as_str().unwrap());
         let written = root.post("deep/er/data/new", &json!({"data": {"start": start}}));
-        assert_eq!(written.json()["data"]["version"], json!(start), "it takes writes");
+        assert_eq!(written.json()["data"]["version"], json!(start), "the server accepts writes");
         if start == 2 {
             compare(&server, std::slice::from_ref(wrapped));
         }
@@ -68,7 +68,7 @@ fn opens_whole(format: &Path) {
 }
 
 #[test]
-fn what_earlier_versions_stored_opens_whole() {
+fn opens_data_written_by_earlier_versions() {
     let formats = suite::root().join("tests/formats");
     let mut folders: Vec<_> = std::fs::read_dir(formats).unwrap().map(|entry| entry.unwrap().path()).collect();
     folders.retain(|path| path.is_dir());
@@ -100,7 +100,7 @@ fn alternate_with_older_release(format: u32) {
         let written = client.post("deep/er/data/new", &json!({"data": {"version": version}})).expect(200).json();
         assert_eq!(written["data"]["version"], version);
         client.post("auth/token/create", &json!({"policies": ["default"]})).expect(200);
-        // Gone again, since the answers that are compared list them.
+        // Delete them again, because the compared responses list policies and mounts.
         for (path, body) in [("policies/acl/new", json!({"policy": "# none"})), ("mounts/new", json!({"type": "kv"}))] {
             client.put(&format!("sys/{path}"), &body).expect(204);
             client.delete(&format!("sys/{path}")).expect(204);

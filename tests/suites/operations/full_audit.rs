@@ -1,5 +1,6 @@
-//! The volume of the audit runs full while the rest has space: nothing is answered without its record, status is told, and
-//! when there is space again all goes on by itself. What was answered is in the records, and they are whole.
+//! The audit volume fills up while the data volume has space. No request succeeds without an audit record, health
+//! checks still work, and service resumes once space is freed. Every successful request has a record, and the hash
+//! chain is intact.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -13,17 +14,17 @@ use keyward_tests::server::{Server, binary};
 use serde_json::{Value, json};
 
 const DISK_MIB: u64 = 16;
-/// The smallest that a segment may be: little is kept ready ahead of the records then.
+/// The minimum segment size, so that little space is preallocated.
 const SEGMENT_BYTES: u64 = 1 << 20;
-/// Answers with which something is as it is for good.
+/// Consecutive responses with the same status after which the state counts as stable.
 const SOME: usize = 50;
-/// Turns for which there is more than enough space ready, with two records of at least 500 bytes each.
+/// Number of iterations that is sure to exhaust the preallocated space; each writes two records of at least 500 bytes.
 const TURNS_MAX: u64 = 2 * SEGMENT_BYTES / 1000;
-/// How long nothing may change before the test gives up.
+/// Timeout for making progress.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_full_audit_volume_answers_nothing_unrecorded_and_heals() {
+fn full_audit_volume_rejects_requests_until_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let audit = data.join("audit");
@@ -46,7 +47,7 @@ fn a_full_audit_volume_answers_nothing_unrecorded_and_heals() {
         seen.until_all(&mut client, 503);
         client.without_token().get("sys/health").expect(200);
         assert!(server.is_alive(), "{}", server.stderr());
-        // What was refused is not there, and what is there is not told.
+        // Rejected writes are not stored, and stored secrets are not disclosed.
         let refused = client.get("secret/data/0").expect(503).text();
         assert!(refused.contains("audit"), "{refused}");
         if time == 2 {
@@ -82,23 +83,23 @@ fn start(disk: &Disk, config: &Path) -> Server {
         .unwrap_or_else(|failure| panic!("keyward server: {failure}"))
 }
 
-/// What a client was told.
+/// The responses that a client has received.
 #[derive(Default)]
 struct Seen {
     turn: u64,
-    /// Request ids of good answers.
+    /// Request ids of successful responses.
     answered: Vec<String>,
-    /// The newest version of each secret that was acknowledged.
+    /// The latest acknowledged version of each secret.
     written: BTreeMap<String, u64>,
     refused: u64,
 }
 
 impl Seen {
-    /// Writes and reads until [`SOME`] answers of each kind in a row have this status.
+    /// Writes and reads until [`STABLE_RESPONSES`] consecutive writes and reads return `status`.
     fn until_all(&mut self, client: &mut Client, status: u16) {
         let (mut last, mut turns, mut in_a_row) = (Instant::now(), 0, 0);
         while in_a_row < SOME {
-            assert!(turns < TURNS_MAX, "{turns} turns, and not all answers are {status}");
+            assert!(turns < TURNS_MAX, "{turns} turns, and not all responses are {status}");
             assert!(last.elapsed() < WAIT_MAX, "no {status} within {WAIT_MAX:?}");
             let name = (self.turn % 20).to_string();
             let path = format!("secret/data/{name}");
@@ -113,7 +114,8 @@ impl Seen {
             }
             let as_wished = (written.status, read.status) == (status, status);
             in_a_row = if as_wished { in_a_row + 1 } else { 0 };
-            // One that is refused costs nothing, so that is waited for by time; one that is answered takes space.
+            // Rejected requests use no space, so they are bounded by time. Successful ones do, and are bounded by
+            // count.
             let refused = (written.status, read.status) == (503, 503);
             turns += u64::from(!refused);
             if as_wished || !refused {
@@ -138,7 +140,7 @@ impl Seen {
     }
 }
 
-/// The records of a chain that is whole.
+/// Verifies the audit hash chain and returns its records.
 fn verified_records(disk: &Disk) -> Vec<Value> {
     let output = Command::new(binary()).args(["audit", "verify"]).arg(disk.seen()).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);

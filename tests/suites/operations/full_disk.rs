@@ -1,5 +1,5 @@
-//! A disk that runs full under load stops nobody: writes are refused with what to do, reads go on, and when there is space
-//! again writes go on by themselves. What was acknowledged is there, whatever ends the process meanwhile.
+//! The disk fills up under load. Writes are rejected with an actionable error, reads continue, and writes resume once
+//! space is freed. Acknowledged writes survive a kill or a stop in the meantime.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,23 +15,23 @@ use keyward_tests::disk::Disk;
 use keyward_tests::server::{Server, binary};
 use serde_json::{Value, json};
 
-/// Above the reserve of 192 MiB and what the server takes at first, with room for a load.
+/// Covers the 192 MiB reserve, the server's initial usage and the test load.
 const DISK_MIB: u64 = 440;
-/// Clients that write at the same time.
+/// Number of concurrent writers.
 const WRITERS: usize = 8;
-/// Acknowledged writes that make a load.
+/// Acknowledged writes to wait for in each phase.
 const SOME: usize = 200;
-/// How often the disk is filled until that comes between a write and the database.
+/// Attempts to fill the disk between a write's acknowledgement and its write to the database.
 const ATTEMPTS: usize = 20;
-/// How long anything may take before the test gives up.
+/// Timeout for each wait.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Within this a write is acknowledged that is not refused.
+/// Time within which an accepted write is acknowledged.
 const SOON: Duration = Duration::from_secs(1);
-/// How long a client that was refused waits before it asks again.
+/// Delay before a client retries a rejected write.
 const PATIENCE: Duration = Duration::from_millis(50);
 
 #[test]
-fn a_full_disk_stops_nobody() {
+fn full_disk_rejects_writes_serves_reads_and_recovers() {
     let Some(disk) = Disk::of_mib(DISK_MIB) else { return };
     let mut server = Server::on_disk(&disk);
     let root = server.initialise();
@@ -39,7 +39,7 @@ fn a_full_disk_stops_nobody() {
     client.put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
     let mut known = BTreeSet::new();
 
-    // One big file, as logs or a backup would do it.
+    // Fill the disk with one large file, as logs or a backup would.
     let mut load = Load::begin(&server, &root, "file");
     load.acknowledge(SOME);
     disk.fill();
@@ -47,7 +47,7 @@ fn a_full_disk_stops_nobody() {
     heals(&server, &disk, &mut load, 1);
     known.extend(load.end());
 
-    // From one moment to the next: what is acknowledged then is in the log, and has no space in the database.
+    // Fill it abruptly, so that acknowledged writes are in the Raft log but do not fit in the database.
     let mut load = homeless_load(&server, &disk, &root, "once");
     refuses(&mut server, &root, &known, 2);
     present(&server, &root, &load.acknowledged);
@@ -55,7 +55,7 @@ fn a_full_disk_stops_nobody() {
     known.extend(load.end());
     present(&server, &root, &known);
 
-    // While the database lacks some of them: a kill, then a stop.
+    // Kill, then stop, the server while the database lacks some acknowledged writes.
     for (name, kill) in [("kill", true), ("stop", false)] {
         let load = homeless_load(&server, &disk, &root, name);
         if kill {
@@ -76,7 +76,8 @@ fn a_full_disk_stops_nobody() {
     verify_audit(&disk);
 }
 
-/// The disk is full for the `time`th time: writes are refused and say what to do, reads are answered, the process lives.
+/// Asserts that, with the disk full for the `time`th time, writes get an actionable error, reads succeed and the
+/// process is alive.
 fn refuses(server: &mut Server, root: &str, known: &BTreeSet<String>, time: usize) {
     await_that("the log says that the disk is full", || said(server, "the disk is full: ") >= time);
     let mut client = Client::new(&server.address, root);
@@ -87,18 +88,18 @@ fn refuses(server: &mut Server, root: &str, known: &BTreeSet<String>, time: usiz
     for path in known.iter().take(20) {
         assert_eq!(value_of(&mut client, path), json!(value(path)), "{path}");
     }
-    assert_eq!(client.get(&format!("secret/data/refused/{time}")).status, 404, "what was refused is there");
+    assert_eq!(client.get(&format!("secret/data/refused/{time}")).status, 404, "a rejected write was stored");
     assert!(server.is_alive());
 }
 
-/// There is space: writes go on, and nothing was to be started anew.
+/// Frees space and asserts that writes resume without a restart.
 fn heals(server: &Server, disk: &Disk, load: &mut Load, time: usize) {
     disk.clear(DISK_MIB);
     await_that("the log says that there is space", || said(server, "the disk has space again") >= time);
     load.acknowledge(SOME);
 }
 
-/// A load on a disk that is full, some of it acknowledged that the database has no space for.
+/// Returns a load on a full disk, with acknowledged writes that do not fit in the database.
 fn homeless_load(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
     let wal = disk.seen().join("data/state/state.db-wal");
     let wal_bytes = || fs::metadata(&wal).unwrap().len();
@@ -108,7 +109,8 @@ fn homeless_load(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
         await_that("the write-ahead log is emptied", || wal_bytes() == 0);
         let [before, _] = notices();
         disk.fill_at_once();
-        // The first writes are taken, since nobody has looked yet; and the write-ahead log would have to grow for them.
+        // The first writes are accepted because free space has not been checked yet. The write-ahead log would have to
+        // grow for them.
         let mut load = Load::begin(server, root, &format!("{name}/{attempt}"));
         load.acknowledged.extend(load.answers.recv_timeout(SOON));
         await_that("the log says that the disk is full", || notices()[0] > before);
@@ -118,7 +120,7 @@ fn homeless_load(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
             load.acknowledged.extend(known);
             return load;
         }
-        // Somebody looked before the first write, or what was written earlier reached the database in between.
+        // Free space was checked before the first write, or earlier writes reached the database in between. Retry.
         known.extend(load.end());
         disk.clear(DISK_MIB);
         await_that("the log says that there is space", || notices()[0] == notices()[1]);
@@ -126,7 +128,7 @@ fn homeless_load(server: &Server, disk: &Disk, root: &str, name: &str) -> Load {
     panic!("{ATTEMPTS} times nothing was acknowledged that the database had no space for");
 }
 
-/// Clients that write without a pause, each value under a path of its own.
+/// Clients that write continuously, each value to its own path.
 struct Load {
     stop: Arc<(Mutex<bool>, Condvar)>,
     answers: Receiver<String>,
@@ -150,14 +152,14 @@ impl Load {
 
     /// Waits for `count` more acknowledged writes.
     fn acknowledge(&mut self, count: usize) {
-        // What was answered before counts as known, not as more.
+        // Earlier acknowledgements are recorded but do not count towards `count`.
         self.acknowledged.extend(self.answers.try_iter());
         for _ in 0..count {
             self.acknowledged.insert(self.answers.recv_timeout(WAIT_MAX).expect("a write is acknowledged"));
         }
     }
 
-    /// Ends it; comes back with everything that was acknowledged.
+    /// Stops the writers and returns all acknowledged paths.
     fn end(mut self) -> BTreeSet<String> {
         *self.stop.0.lock().unwrap() = true;
         self.stop.1.notify_all();
@@ -169,7 +171,7 @@ impl Load {
     }
 }
 
-/// One client of a load: until it is told to stop, or the server is gone.
+/// Runs one writer until it is stopped or the connection fails.
 fn keep_writing(client: &mut Client, folder: &str, acknowledged: &Sender<String>, stop: &(Mutex<bool>, Condvar)) {
     for turn in 0_u64.. {
         let path = format!("{folder}/{turn}");
@@ -206,7 +208,7 @@ fn value_of(client: &mut Client, path: &str) -> Value {
     client.get(&format!("secret/data/{path}")).expect(200).json()["data"]["data"]["value"].clone()
 }
 
-/// Everything that was acknowledged is there, once.
+/// Asserts that every acknowledged write is stored exactly once.
 fn present(server: &Server, root: &str, known: &BTreeSet<String>) {
     let mut client = Client::new(&server.address, root);
     for path in known {
@@ -216,12 +218,12 @@ fn present(server: &Server, root: &str, known: &BTreeSet<String>) {
     }
 }
 
-/// How often the server's log says `text`.
+/// Counts the occurrences of `text` in the server's log.
 fn said(server: &Server, text: &str) -> usize {
     server.stderr().matches(text).count()
 }
 
-/// Asks again and again until `condition` holds.
+/// Polls until `condition` holds.
 fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
@@ -230,7 +232,7 @@ fn await_that(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// The audit chain is whole, through all of it.
+/// Asserts that the audit hash chain is intact.
 fn verify_audit(disk: &Disk) {
     let output = Command::new(binary()).args(["audit", "verify"]).arg(disk.seen().join("data/audit")).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);

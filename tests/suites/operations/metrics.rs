@@ -1,5 +1,5 @@
-//! The numbers of the nodes, as a real Prometheus has them: with the configuration and the table that
-//! `docs/operate/monitor.md` shows, and with the alert rules and the dashboard of `deploy/`.
+//! Node metrics as scraped by a real Prometheus, checked against the configuration and table in
+//! `docs/operate/monitor.md` and the alert rules and dashboard in `deploy/`.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -14,7 +14,7 @@ use keyward_tests::prerequisite;
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
-/// How long it may take until Prometheus has what it is to have. It scrapes every second.
+/// Timeout for a value to appear in Prometheus, which scrapes every second.
 const SCRAPED_MAX: Duration = Duration::from_secs(60);
 
 #[test]
@@ -27,16 +27,16 @@ fn prometheus_scrapes_a_cluster() {
     cluster.client(follower).get("secret/data/a").expect(200);
 
     let texts = [leader, follower].map(|node| scrape(&mut cluster.client(node).with_token(&token)));
-    assert_eq!(names(&texts[0]), documented(), "the table of docs/operate/monitor.md and what the leader tells");
+    assert_eq!(names(&texts[0]), documented(), "the table of docs/operate/monitor.md must match the leader's metrics");
     assert!(sample(&texts[1], "keyward_requests_passed_on_total") >= 1.0, "{}", texts[1]);
     assert!(sample(&texts[0], "keyward_requests_taken_total") >= 1.0, "{}", texts[0]);
     assert!(sample(&texts[1], "keyward_read_points_total") >= 1.0, "{}", texts[1]);
     assert!(texts[0].contains(&format!("name=\"node{follower}\"")) && !texts[1].contains("name=\""), "{}", texts[0]);
     assert!(texts[1].contains("keyward_certificate_end_seconds{of=\"node\"}"), "{}", texts[1]);
     let plain = plain(&mut cluster.client(leader).with_token(&token));
-    assert_eq!(names(&plain), documented(), "the same in the older text");
+    assert_eq!(names(&plain), documented(), "the Prometheus text format has the same metrics");
     for text in &texts {
-        assert!(!text.contains(&token) && !text.contains(&cluster.root), "a token is in the numbers");
+        assert!(!text.contains(&token) && !text.contains(&cluster.root), "the metrics contain a token");
     }
     let stranger = cluster.client(leader).without_token().send("GET", "/metrics", &[], None).unwrap();
     assert_eq!(stranger.status, 403);
@@ -55,14 +55,14 @@ fn prometheus_scrapes_a_cluster() {
 
     prometheus.wait("count(ALERTS{alertname=~\"Keyward(Backup|Rehearsal)Old\"})", 2.0);
     back_up_and_rehearse(&cluster);
-    // The disk is that of the machine.
+    // Disk alerts depend on the test machine.
     prometheus.wait("absent(ALERTS{alertname!~\"KeywardDisk(Low|Slow)\"})", 1.0);
     for query in rules().lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
         prometheus.wait(&format!("group({query}) or vector(1)"), 1.0);
-        // A rule with a misspelt metric or label would be silent for ever.
+        // A rule with a misspelt metric or label would never fire.
         let words = query.split([' ', '(', ')', '[']);
         for selector in words.filter(|word| word.starts_with("keyward_") || word.starts_with("up")) {
-            // These nodes speak plain HTTP, and have no certificate for the API.
+            // These nodes use plain HTTP and have no API certificate.
             prometheus.wait(&format!("group({})", selector.replace("of=\"api\"", "of=\"node\"")), 1.0);
         }
     }
@@ -105,7 +105,7 @@ fn back_up_and_rehearse(cluster: &Cluster) {
     }
 }
 
-/// A token that may read the numbers and nothing else.
+/// Creates a token that may only read metrics.
 fn token(cluster: &Cluster) -> String {
     let mut client = cluster.client(0);
     let policy = "path \"sys/metrics\" { capabilities = [\"read\"] }";
@@ -115,7 +115,7 @@ fn token(cluster: &Cluster) -> String {
     answer["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
-/// The text that comes to those who do not ask for OpenMetrics.
+/// Fetches the Prometheus text format, which is served unless OpenMetrics is requested.
 fn plain(client: &mut Client) -> String {
     let bearer = format!("Bearer {}", client.token());
     let answer = client.send("GET", "/metrics", &[("Authorization", &bearer)], None).unwrap().expect(200);
@@ -123,7 +123,7 @@ fn plain(client: &mut Client) -> String {
     answer.text()
 }
 
-/// The same text under both names, as Prometheus asks for it.
+/// Fetches OpenMetrics as Prometheus does, and checks that both endpoints return the same metric names.
 fn scrape(client: &mut Client) -> String {
     let bearer = format!("Bearer {}", client.token());
     let accept = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.2,*/*;q=0.1";
@@ -138,7 +138,7 @@ fn scrape(client: &mut Client) -> String {
     short
 }
 
-/// The metrics in a text, each with the ending that its samples have.
+/// Returns the metric names in `text`, each with the suffix that its samples have.
 fn names(text: &str) -> BTreeSet<String> {
     let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let is_open = text.ends_with("# EOF\n");
@@ -160,21 +160,21 @@ fn page() -> String {
     suite::read(suite::root().join("docs/operate/monitor.md"))
 }
 
-/// The metrics of the table.
+/// Returns the metric names in the documentation's table.
 fn documented() -> BTreeSet<String> {
     let page = page();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `keyward_")?.split_once('`'));
     rows.map(|(name, _)| format!("keyward_{name}")).collect()
 }
 
-/// The YAML on the page that begins so.
+/// Returns the YAML block of the documentation that begins with `start`.
 fn yaml(start: &str) -> String {
     let page = page();
     let (_, rest) = page.split_once(&format!("```yaml\n{start}")).unwrap();
     format!("{start}{}", rest.split_once("```").unwrap().0)
 }
 
-/// A Prometheus with the configuration of the page, but for addresses and files. It is killed when this goes out of scope.
+/// A Prometheus process with the documented configuration, except for addresses and files. Killed on drop.
 struct Prometheus {
     process: Child,
     address: String,
@@ -218,7 +218,7 @@ impl Prometheus {
             let (indented, key) = line.split_at(line.len() - line.trim_start().len());
             let line = match key.trim_start_matches("- ").split_once(':').unwrap().0 {
                 "scheme" => "scheme: http".to_owned(),
-                // Plain HTTP in here.
+                // The test uses plain HTTP.
                 "tls_config" | "ca_file" => continue,
                 "credentials_file" => format!("credentials_file: {token:?}"),
                 "targets" => format!("- targets: [{}]", targets.clone().collect::<Vec<_>>().join(", ")),
@@ -229,7 +229,7 @@ impl Prometheus {
         config
     }
 
-    /// The value of a query that has one.
+    /// Returns the value of a query, if it has one.
     fn value(&self, query: &str) -> Option<f64> {
         let query = percent_encoding::utf8_percent_encode(query, percent_encoding::NON_ALPHANUMERIC);
         let target = format!("/api/v1/query?query={query}");
@@ -252,7 +252,7 @@ impl Drop for Prometheus {
     }
 }
 
-/// Whether Prometheus' own tool takes the numbers, and has nothing to say about them.
+/// Asserts that `promtool check metrics` accepts the text without warnings.
 fn check_metrics(text: &str) {
     let mut promtool = Command::new("promtool")
         .args(["check", "metrics"])
@@ -267,7 +267,7 @@ fn check_metrics(text: &str) {
     assert!(output.status.success(), "promtool check metrics: {said}\n{text}");
 }
 
-/// Whether Prometheus takes a file.
+/// Asserts that a `promtool` command succeeds on a file.
 #[track_caller]
 fn promtool(what: [&str; 2], file: &Path) {
     let output = Command::new("promtool").args(what).arg(file).output().unwrap();

@@ -1,4 +1,4 @@
-//! Changes of seals as an operator makes them: by the command line, on one node and on three, with kills between the steps.
+//! Seal changes through the CLI, on one node and on three, with kills between the steps.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 const NO_KEYS: &[String] = &[];
 
-/// Runs `keyward operator` against a node with `keys` on standard input. Gives standard output, or standard error on failure.
+/// Runs `keyward operator` against a node with `keys` on stdin. Returns stdout, or stderr on failure.
 fn operator(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Result<String, String> {
     let input = cluster.folder().join("input");
     fs::write(&input, keys.join("\r\n")).unwrap();
@@ -28,7 +28,7 @@ fn texts(list: &Value) -> Vec<String> {
     list.as_array().into_iter().flatten().map(|key| key.as_str().unwrap().to_owned()).collect()
 }
 
-/// Runs a command that makes 2 of 3 shares, and leaves them unverified.
+/// Runs a command that generates 2-of-3 shares, and leaves them unverified.
 #[track_caller]
 fn draw_shares(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) -> Vec<String> {
     let said = operator(cluster, node, &format!("{arguments} -key-shares=3 -key-threshold=2"), keys).unwrap();
@@ -42,7 +42,7 @@ fn new_shares(cluster: &Cluster, node: usize, arguments: &str, keys: &[String]) 
     shares
 }
 
-/// One unsealed node under this seal, with its unseal shares and recovery shares.
+/// Starts one unsealed node with this seal. Returns it with its unseal shares and recovery shares.
 fn single(kind: &str, init: &Value) -> (Cluster, Vec<String>, Vec<String>) {
     let mut cluster = Cluster::unfounded();
     cluster.add();
@@ -55,7 +55,7 @@ fn single(kind: &str, init: &Value) -> (Cluster, Vec<String>, Vec<String>) {
     (cluster, shares, texts(&made["recovery_keys_base64"]))
 }
 
-/// Enters up to two keys; whether the node is unsealed then.
+/// Submits up to two keys and returns whether the node is then unsealed.
 fn opens(cluster: &Cluster, node: usize, command: &str, keys: &[String]) -> bool {
     for key in keys.chunks(1).take(2) {
         operator(cluster, node, command, key).ok();
@@ -116,7 +116,7 @@ fn new_shares_take_effect_when_they_are_verified() {
 }
 
 #[test]
-fn the_lost_answer_of_an_unverified_rekey_is_made_good_with_the_previous_shares() {
+fn previous_shares_recover_from_a_lost_unverified_rekey_response() {
     let shape = json!({"secret_shares": 3, "secret_threshold": 2});
     let (mut cluster, old, _) = single("shamir", &shape);
     by_api(&cluster, 0, &shape, &old);
@@ -164,7 +164,7 @@ fn recovery_shares_replace_the_lost_key_and_root_token_of_every_seal() {
 }
 
 #[test]
-fn either_of_two_seals_opens_and_the_last_one_stays() {
+fn either_of_two_seals_unseals_and_the_last_cannot_be_removed() {
     let (mut cluster, ..) = single("key_file", &json!({}));
     let by_file = "-key-file=node0/data/seal/key";
     let shares = new_shares(&cluster, 0, &format!("seals add shamir {by_file}"), NO_KEYS);
@@ -182,7 +182,7 @@ fn either_of_two_seals_opens_and_the_last_one_stays() {
 }
 
 #[test]
-fn a_backup_opens_with_the_shares_of_its_time() {
+fn backup_opens_with_the_shares_current_at_backup_time() {
     let (mut cluster, old, _) = single("shamir", &json!({"secret_shares": 3, "secret_threshold": 2}));
     operator(&cluster, 0, "backup before.snap", NO_KEYS).unwrap();
     let new = new_shares(&cluster, 0, "rekey", &old);
@@ -228,7 +228,7 @@ fn a_node_starts_at_every_step_of_replacing_its_key_file() {
     let (mut cluster, ..) = single("key_file", &json!({}));
     let path = key_path(&cluster, 0);
     let (old, saved) = (suite::read(&path), path.with_extension("old.1"));
-    // A folder in the place of the temporary file stops the node before it has written the new key.
+    // A directory at the temporary file's path stops the node before it writes the new key.
     let obstacle = path.with_extension("new");
     fs::create_dir(&obstacle).unwrap();
     by_api(&cluster, 0, &json!({"seal": "keyfile"}), std::slice::from_ref(&old));
@@ -241,7 +241,7 @@ fn a_node_starts_at_every_step_of_replacing_its_key_file() {
     let refused = operator(&cluster, 0, "raft snapshot restore a.snap", NO_KEYS).unwrap_err();
     assert!(refused.contains("is unfinished"), "{refused}");
 
-    // The new key is written, and its record is not stored.
+    // Simulate a crash after the new key is written but before its record is stored.
     cluster.kill(0);
     let new = format!("{}=\n", "A".repeat(43));
     fs::write(&path, &new).unwrap();
@@ -262,7 +262,7 @@ fn three_nodes_change_their_seal_while_one_is_down_or_sealed() {
     let key = |cluster: &Cluster, node| suite::read(key_path(cluster, node));
     let before = [0, 1, 2].map(|node| key(&cluster, node));
 
-    // New key files. The sealed node has lost its own, and is opened by that of another member.
+    // Replace the key files. The sealed node has lost its own and is unsealed with another member's.
     fs::remove_file(key_path(&cluster, 2)).unwrap();
     crash(&mut cluster, 2);
     cluster.await_leader(&[0, 1]);
@@ -274,7 +274,7 @@ fn three_nodes_change_their_seal_while_one_is_down_or_sealed() {
     await_pending(&cluster, 1, &[]);
     assert!((0..3).all(|node| !before.contains(&key(&cluster, node))));
 
-    // To shares. The leader dies before the verification, and stays down during the second attempt.
+    // Migrate to shares. The leader dies before the verification, and stays down during the second attempt.
     let (down, _) = cluster.await_leader(&[0, 1, 2]);
     let (up, to_shares) = (cluster.others(&[down]), "rekey -seal=shamir -key-file=node0/data/seal/key");
     let abandoned = draw_shares(&cluster, up[0], to_shares, NO_KEYS);
@@ -286,11 +286,11 @@ fn three_nodes_change_their_seal_while_one_is_down_or_sealed() {
     cluster.restart(down);
     cluster.wait("the node learns of the change", || (seals(&cluster, down) == ["shamir"]).then_some(()));
 
-    // Back to key files. The shares stay until the sealed node has one, too.
+    // Migrate back to key files. The shares stay valid until the sealed node has a key file too.
     by_api(&cluster, up[1], &json!({"seal": "keyfile", "remove": "shamir"}), &shares);
     await_pending(&cluster, up[0], &[&format!("node{down}")]);
     assert!(is_sealed(&cluster, down) && opens(&cluster, down, "unseal", &shares));
-    cluster.wait("the shares end", || (0..3).all(|node| seals(&cluster, node) == ["keyfile"]).then_some(()));
+    cluster.wait("the shamir seal is removed", || (0..3).all(|node| seals(&cluster, node) == ["keyfile"]).then_some(()));
     (0..3).for_each(|node| cluster.kill(node));
     (0..3).for_each(|node| cluster.restart(node));
     for node in 0..3 {

@@ -1,4 +1,4 @@
-//! Backups in folders and in a real S3 store: by hand, by schedule, under faults; and rehearsals.
+//! Manual and scheduled backups to directories and to a real S3 store, under faults, and restore rehearsals.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,11 +18,11 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 const WAIT_MAX: Duration = Duration::from_secs(90);
-/// Time in which a schedule that is due would have acted.
+/// Long enough for a due schedule to have run.
 const TWO_TURNS: Duration = Duration::from_millis(2200);
 
 #[test]
-fn retention_spares_other_files_and_a_vanished_folder_is_an_alarm() {
+fn retention_keeps_other_files_and_a_missing_directory_is_reported() {
     let place = tempfile::tempdir().unwrap();
     let (folder, unmounted) = (place.path().join("backups"), place.path().join("unmounted"));
     let settings = format!("destination = {folder:?}\ninterval_s = 1\nkeep = 2");
@@ -79,7 +79,7 @@ fn a_full_destination_keeps_the_old_backup() {
 }
 
 #[test]
-fn a_cluster_makes_one_backup_in_a_period_whoever_leads() {
+fn cluster_makes_one_backup_per_period_across_leader_changes() {
     let mut cluster = Cluster::start(3);
     let status = |cluster: &Cluster, node| cluster.ask(node, "sys/backups/status").unwrap_or_default()["data"].take();
     let leader = cluster.await_leader(&cluster.awake()).0;
@@ -87,7 +87,7 @@ fn a_cluster_makes_one_backup_in_a_period_whoever_leads() {
     let mut command = Command::new(binary());
     command.env("KEYWARD_ADDR", &cluster.nodes[follower].address).env("KEYWARD_TOKEN", &cluster.root);
     assert!(command.args(["operator", "backup", "-"]).output().unwrap().status.success());
-    cluster.wait("a follower's backup is noted", || status(&cluster, leader)["last_backup"]["bytes"].as_u64());
+    cluster.wait("a follower's backup is recorded", || status(&cluster, leader)["last_backup"]["bytes"].as_u64());
 
     let folder = tempfile::tempdir().unwrap();
     let settings: toml::Table =
@@ -106,7 +106,7 @@ fn a_cluster_makes_one_backup_in_a_period_whoever_leads() {
 }
 
 #[test]
-fn a_backup_that_was_stored_but_not_noted_is_not_made_again() {
+fn stored_but_unrecorded_backup_is_not_repeated() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = Node::start("").initialised();
     let manual = node.ok(&["operator", "backup", "-field=backup", folder.path().to_str().unwrap()]);
@@ -119,7 +119,7 @@ fn a_backup_that_was_stored_but_not_noted_is_not_made_again() {
 }
 
 #[test]
-fn a_rehearsal_leaves_its_result() {
+fn rehearsal_records_its_result() {
     let (node, other) = (Node::start("").initialised(), Node::start("").initialised());
     let folder = tempfile::tempdir().unwrap();
     let (place, key) = (folder.path().to_str().unwrap(), node.key_file());
@@ -166,7 +166,7 @@ fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
     minio.cut_after(1 << 20);
     assert!(node.refused(&backup).contains("closed the connection"));
     assert_eq!((files(&minio.objects("")).len(), minio.open_uploads()), (0, 0));
-    // Only the second part is cut, and its retry passes.
+    // Only the second part is interrupted, and its retry succeeds.
     minio.cut_after(9 << 20);
     node.ok(&backup);
 
@@ -180,7 +180,7 @@ fn a_backup_goes_to_s3_in_parts_and_is_restored_from_there() {
 }
 
 #[test]
-fn the_schedule_outlives_its_s3_store() {
+fn schedule_recovers_from_an_s3_outage() {
     let Some(mut minio) = Minio::start() else { return };
     let key = tempfile::NamedTempFile::new().unwrap();
     fs::write(
@@ -217,7 +217,7 @@ fn fails(status: &Value, why: &str) -> bool {
     status["failure"]["error"].as_str().is_some_and(|error| error.contains(why))
 }
 
-/// A single server, and the command line for it. Neither inherits AWS variables from the machine.
+/// A single server and its CLI. Neither inherits AWS environment variables from the host.
 struct Node {
     server: Server,
     root: String,
@@ -226,7 +226,7 @@ struct Node {
 }
 
 impl Node {
-    /// With these settings in `[backup]`.
+    /// Starts a server with `settings` as its `[backup]` section.
     fn start(settings: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self { server: Self::launch(folder.path(), settings), root: String::new(), variables: Vec::new(), folder }

@@ -1,4 +1,5 @@
-//! Clusters that people unseal, by shares and by a passphrase: each node by its own, and what a sealed one does meanwhile.
+//! Clusters with manual seals (shares or a passphrase): unsealing node by node, peer unseal, and the behaviour of
+//! sealed nodes.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 const ALL: [usize; 3] = [0, 1, 2];
 const PASSPHRASE: &str = "correct horse battery staple";
 
-/// Three nodes under this seal, the first unsealed, and what opens the others. They help each other or not.
+/// Starts three nodes with this seal and unseals the first. Returns the cluster and the unseal keys.
 fn founded(kind: &str, init: &Value, help: bool) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::unfounded();
     let founder = add(&mut cluster, kind, help);
@@ -22,7 +23,7 @@ fn founded(kind: &str, init: &Value, help: bool) -> (Cluster, Vec<String>) {
         keys.push(PASSPHRASE.to_owned());
     }
     unseal(&cluster, founder, &keys);
-    cluster.wait("the founder leads", || cluster.leader_among(&[founder]));
+    cluster.wait("the first node is leader", || cluster.leader_among(&[founder]));
     cluster.client(founder).put("sys/mounts/secret", &json!({"type": "kv", "options": {"version": "2"}})).expect(204);
     for _ in 1..ALL.len() {
         let token = cluster.join_token(founder, &json!({}));
@@ -39,7 +40,7 @@ fn add(cluster: &mut Cluster, kind: &str, help: bool) -> usize {
     node
 }
 
-/// Whether a node helps others, and asks them for help, from its next start on.
+/// Sets `peer_unseal`, which lets a node unseal its peers and be unsealed by them. Takes effect at its next start.
 fn set_help(cluster: &Cluster, node: usize, help: bool) {
     cluster.nodes[node].configure(|table| {
         let seal = table["seal"].as_table_mut().unwrap();
@@ -47,10 +48,10 @@ fn set_help(cluster: &Cluster, node: usize, help: bool) {
     });
 }
 
-/// Gives a node as many keys as it needs.
+/// Submits keys until the node is unsealed.
 fn unseal(cluster: &Cluster, node: usize, keys: &[String]) {
     if cluster.client(node).get("sys/seal-status").json()["sealed"] == json!(false) {
-        return; // init leaves it so
+        return; // already unsealed by init
     }
     for key in keys.iter().take(2) {
         let answer = cluster.client(node).without_token().put("sys/unseal", &json!({ "key": key })).expect(200).json();
@@ -71,7 +72,7 @@ fn assert_read(cluster: &Cluster, node: usize, number: u64) {
     assert_eq!(answer["data"]["data"]["n"], json!(number), "node {node}");
 }
 
-/// It tells its health and nothing else.
+/// Asserts that the node is sealed and serves only its health status.
 #[track_caller]
 fn assert_silent(cluster: &Cluster, node: usize) {
     let health = cluster.client(node).get("sys/health");
@@ -90,7 +91,7 @@ fn assert_silent(cluster: &Cluster, node: usize) {
     assert_eq!(answer.status, 503, "{}", answer.text());
 }
 
-/// How ready each node is to lead, as the first one tells.
+/// Returns each node's `candidacy` (readiness to become leader), as reported by the first node.
 fn candidacies(cluster: &Cluster) -> [Value; 3] {
     let members = cluster.members(0).unwrap();
     let of = |node| members.iter().find(|member| member["name"] == json!(format!("node{node}"))).unwrap();
@@ -103,23 +104,23 @@ fn can_be_lost(cluster: &Cluster) -> Option<u64> {
 
 fn live_through(kind: &str, init: &Value) {
     let (mut cluster, keys) = founded(kind, init, false);
-    // Sealed ones get everything and vote.
+    // Sealed nodes replicate the log and vote.
     cluster.settle();
     write(&cluster, 0, 1);
     cluster.agree(&ALL);
     assert_silent(&cluster, 1);
     assert_silent(&cluster, 2);
     assert_eq!(candidacies(&cluster), [json!("willing"), json!("barred"), json!("barred")]);
-    assert_eq!(can_be_lost(&cluster), Some(0), "all three answer, and without the one that leads nobody would");
+    assert_eq!(can_be_lost(&cluster), Some(0), "all three nodes are up, but only one can be leader");
     cluster.kill(2);
     write(&cluster, 0, 2); // with the vote of a sealed one
     cluster.restart(2);
-    // Nobody but the unsealed one may lead.
+    // Only the unsealed node can be leader.
     let refused = cluster.client(0).call("PUT", "sys/step-down", None).expect(503).text();
     assert!(refused.contains("no other node took over as leader"), "{refused}");
     assert_eq!(cluster.await_leader(&ALL).0, 0);
 
-    // Each is unsealed by itself; the next one is not by that.
+    // Each node is unsealed separately; unsealing one does not unseal the next.
     unseal(&cluster, 1, &keys);
     assert_read(&cluster, 1, 2);
     assert_silent(&cluster, 2);
@@ -130,7 +131,7 @@ fn live_through(kind: &str, init: &Value) {
     let leader = cluster.await_leader(&[1, 2]).0;
     write(&cluster, leader, 3);
 
-    // A power cut: all are sealed, nobody leads; the one that is unsealed first does.
+    // After a power cut all nodes are sealed and there is no leader. The first to be unsealed becomes leader.
     cluster.restart(0);
     cluster.settle();
     ALL.into_iter().for_each(|node| cluster.kill(node));
@@ -157,21 +158,22 @@ fn a_cluster_is_unsealed_by_a_passphrase_node_by_node() {
 }
 
 #[test]
-fn whoever_has_a_token_may_come_to_any_node() {
+fn join_token_works_on_any_node() {
     let mut cluster = Cluster::start(2);
     let follower = cluster.others(&[cluster.await_leader(&[0, 1]).0])[0];
-    // The leader makes it, whoever is asked; what it names first is itself. Then the other one leads.
+    // The leader creates the token, whichever node gets the request, and lists its own address first. Then the other
+    // node becomes leader.
     let token = cluster.join_token(follower, &json!({}));
     let leader = cluster.await_leader(&[0, 1]).0;
     cluster.client(leader).call("PUT", "sys/step-down", None).expect(204);
-    cluster.wait("the other one leads", || cluster.leader_among(&[follower]));
+    cluster.wait("the follower becomes leader", || cluster.leader_among(&[follower]));
     let joiner = cluster.add();
     cluster.join(joiner, &token).unwrap();
     cluster.settle();
 }
 
 #[test]
-fn whoever_has_a_key_file_gets_a_root_token_from_any_node() {
+fn key_file_generates_a_root_token_on_any_node() {
     let cluster = Cluster::start(2);
     let leader = cluster.await_leader(&[0, 1]).0;
     let follower = cluster.others(&[leader])[0];
@@ -182,7 +184,7 @@ fn whoever_has_a_key_file_gets_a_root_token_from_any_node() {
         let told = at(node).get("sys/generate-root/attempt").expect(200).json();
         assert_eq!((&told["started"], &told["nonce"]), (&json!(true), &begun["nonce"]), "node {node}");
     }
-    // That of a node that does not lead is as good as that of the leader.
+    // A follower's key file works as well as the leader's.
     let key = suite::read(cluster.nodes[follower].data.join("seal/key"));
     let given = json!({ "key": key.trim(), "nonce": begun["nonce"] });
     let done = at(follower).put("sys/generate-root/update", &given).expect(200).json();
@@ -191,7 +193,7 @@ fn whoever_has_a_key_file_gets_a_root_token_from_any_node() {
 
 const SHARES: &str = r#"{"secret_shares": 3, "secret_threshold": 2}"#;
 
-/// Three nodes that people unseal, and that help each other, all unsealed.
+/// Starts three unsealed nodes with a Shamir seal and peer unseal enabled.
 fn helpful() -> (Cluster, Vec<String>) {
     let (cluster, keys) = founded("shamir", &serde_json::from_str(SHARES).unwrap(), true);
     cluster.settle();
@@ -209,14 +211,14 @@ fn await_unsealed(cluster: &Cluster, node: usize) {
     });
 }
 
-/// Its turns to ask come at 0.25, 0.75, 1.75 s; nobody gave it anything until then.
+/// Asserts that the node is still sealed after its peer unseal requests at 0.25, 0.75 and 1.75 s.
 fn assert_stays_sealed(cluster: &Cluster, node: usize) {
     cluster.settle();
     suite::rest(Duration::from_secs(3));
     assert_silent(cluster, node);
 }
 
-/// The records of a node's audit trail so far.
+/// Returns a node's audit records so far.
 fn records(cluster: &Cluster, node: usize) -> Vec<Value> {
     let mut files: Vec<_> =
         std::fs::read_dir(cluster.nodes[node].data.join("audit")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -229,7 +231,7 @@ fn records(cluster: &Cluster, node: usize) -> Vec<Value> {
     lines.collect()
 }
 
-/// Who was given the root key, or not, by the records of all nodes: the giver, the asker's id, how it ended.
+/// Returns the peer unseal requests in all nodes' audit logs: responding node, requester id and outcome.
 fn givings(cluster: &Cluster) -> Vec<(usize, Value, Value)> {
     let of = |node: usize| {
         let given = records(cluster, node).into_iter().filter(|record| record["action"] == json!("unseal_member"));
@@ -238,18 +240,18 @@ fn givings(cluster: &Cluster) -> Vec<(usize, Value, Value)> {
     (0..cluster.nodes.len()).flat_map(of).collect()
 }
 
-/// The id of a member.
+/// Returns the member id of `node`, as listed by the node `at`.
 fn id(cluster: &Cluster, at: usize, node: usize) -> Value {
     let members = cluster.members(at).unwrap();
     members.into_iter().find(|member| member["name"] == json!(format!("node{node}"))).unwrap()["id"].clone()
 }
 
 #[test]
-fn members_unseal_each_other_where_they_were_told_to() {
+fn members_unseal_each_other_with_peer_unseal_enabled() {
     let (mut cluster, keys) = helpful();
     assert_eq!(seal_status(&cluster, 0)["keyward_peer_unseal"], json!("on"));
     write(&cluster, 0, 1);
-    // Nobody had shares for the other two: each was given the key once, which is on record on both sides.
+    // The other two nodes got no shares. Each received the root key once, which both sides audited.
     let ids = ALL.map(|node| id(&cluster, 0, node));
     for node in [1, 2] {
         let given: Vec<_> = givings(&cluster).into_iter().filter(|(_, asker, _)| *asker == ids[node]).collect();
@@ -263,9 +265,9 @@ fn members_unseal_each_other_where_they_were_told_to() {
         assert_eq!(opened[0]["subject"], json!({"id": ids[given[0].0], "type": "node"}), "{opened:?}");
         let told =
             records(&cluster, node).into_iter().filter(|record| record["change"]["object"] == json!("peer unseal"));
-        assert_eq!(told.count(), 1, "that it was told to is on record, for its one start");
+        assert_eq!(told.count(), 1, "the peer unseal setting is audited once per start");
     }
-    // After a restart the same, whoever it is.
+    // The same happens after a restart, of a follower or of the leader.
     for node in [2, cluster.await_leader(&ALL).0] {
         cluster.kill(node);
         cluster.restart(node);
@@ -273,7 +275,7 @@ fn members_unseal_each_other_where_they_were_told_to() {
         cluster.settle();
         assert_read(&cluster, node, 1);
     }
-    // All at once: people are needed, for one.
+    // If all nodes restart at once, an operator must unseal one of them.
     ALL.into_iter().for_each(|node| cluster.kill(node));
     ALL.into_iter().for_each(|node| cluster.restart(node));
     suite::rest(Duration::from_secs(2));
@@ -286,7 +288,7 @@ fn members_unseal_each_other_where_they_were_told_to() {
 }
 
 #[test]
-fn a_passphrase_is_asked_for_once() {
+fn passphrase_is_needed_only_once_with_peer_unseal() {
     let (mut cluster, _) = founded("passphrase", &json!({ "passphrase": PASSPHRASE }), true);
     cluster.settle();
     ALL.into_iter().for_each(|node| await_unsealed(&cluster, node));
@@ -299,9 +301,9 @@ fn a_passphrase_is_asked_for_once() {
 }
 
 #[test]
-fn nobody_is_unsealed_where_one_side_was_not_told_to() {
+fn peer_unseal_must_be_enabled_on_both_sides() {
     let (mut cluster, keys) = helpful();
-    // It may ask, and the others may not give.
+    // Peer unseal is enabled on the sealed node but not on the others.
     for node in [0, 1] {
         set_help(&cluster, node, false);
         cluster.stop(node);
@@ -317,8 +319,8 @@ fn nobody_is_unsealed_where_one_side_was_not_told_to() {
     };
     cluster.kill(2);
     cluster.restart(2);
-    cluster.wait("it asked the others", || (denied(&cluster) >= 2).then_some(()));
-    let (said, _) = cluster.wait("it says why", || {
+    cluster.wait("both peers deny the request", || (denied(&cluster) >= 2).then_some(()));
+    let (said, _) = cluster.wait("the node logs the reason", || {
         let said = cluster.server(2).stderr();
         said.contains("not enabled here").then_some(said)
     });
@@ -326,7 +328,7 @@ fn nobody_is_unsealed_where_one_side_was_not_told_to() {
     assert_silent(&cluster, 2);
     assert!(seal_status(&cluster, 0).get("keyward_peer_unseal").is_none());
 
-    // They may give, and it may not ask.
+    // Peer unseal is enabled on the others but not on the sealed node.
     set_help(&cluster, 2, false);
     cluster.stop(2);
     for node in [0, 1] {
@@ -335,7 +337,7 @@ fn nobody_is_unsealed_where_one_side_was_not_told_to() {
         cluster.restart(node);
         unseal(&cluster, node, &keys);
     }
-    // The others may give the keys to each other.
+    // The others may unseal each other, so count only this node's requests.
     let asked = |cluster: &Cluster| givings(cluster).iter().filter(|(_, asker, _)| *asker == id).count();
     let before = asked(&cluster);
     cluster.restart(2);
@@ -346,7 +348,7 @@ fn nobody_is_unsealed_where_one_side_was_not_told_to() {
 }
 
 #[test]
-fn what_people_sealed_stays_sealed_until_people_unseal_it() {
+fn manually_sealed_node_needs_a_manual_unseal() {
     let (mut cluster, keys) = helpful();
     write(&cluster, 0, 1);
     let follower = cluster.others(&[cluster.await_leader(&ALL).0])[0];
@@ -355,12 +357,12 @@ fn what_people_sealed_stays_sealed_until_people_unseal_it() {
     let said = cluster.server(follower).stderr();
     assert!(said.contains("an operator sealed this node"), "{said}");
     assert_eq!(seal_status(&cluster, follower)["keyward_peer_unseal"], json!("held"));
-    // Not by a restart either, of it or of the others.
+    // Restarts do not lift a manual seal either.
     cluster.kill(follower);
     cluster.restart(follower);
     assert_stays_sealed(&cluster, follower);
     assert_eq!(seal_status(&cluster, follower)["keyward_peer_unseal"], json!("held"));
-    // Once people unsealed it, it is like the others again.
+    // After a manual unseal, peer unseal applies again.
     unseal(&cluster, follower, &keys);
     assert_read(&cluster, follower, 1);
     cluster.kill(follower);
