@@ -1,4 +1,4 @@
-//! Rules and decisions on the command line: what is shown before anything changes, and what keeps a change from being made.
+//! The `authz` commands: the preview shown before a change, and the checks that block one.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ fn server(found: Value) -> Responder {
 }
 
 #[test]
-fn a_change_is_shown_and_made_only_if_somebody_wants_it() {
+fn policy_change_is_previewed_and_needs_confirmation() {
     let write = ["authz", "policy", "write", "pay", "-"];
     let text = "\u{feff}permit (\r\n  principal, action, resource);\r\n";
     let server = server(found(false));
@@ -32,7 +32,7 @@ fn a_change_is_shown_and_made_only_if_somebody_wants_it() {
     assert!(run.out.contains("policy:ci     gains    read     secret/a    rule `x#0`"), "{}", run.out);
     assert!(run.out.contains("entity:web    loses"), "{}", run.out);
     assert!(run.err.contains("`team` is read as `group`") && run.err.contains("-yes does it"), "{}", run.err);
-    assert_eq!(server.count("POST"), 1, "nothing but the check");
+    assert_eq!(server.count("POST"), 1, "only the validation request is sent");
 
     let run = server.run(&[&write[..], &["-yes"]].concat(), text).expect(0);
     assert!(run.out.ends_with("version pv_5 is in force\n"), "{}", run.out);
@@ -44,7 +44,7 @@ fn a_change_is_shown_and_made_only_if_somebody_wants_it() {
 }
 
 #[test]
-fn who_would_lose_rights_of_ones_own_needs_force() {
+fn losing_own_permissions_requires_force() {
     let server = server(found(true));
     let write = ["authz", "policy", "write", "pay", "-"];
     let run = server.run(&[&write[..], &["-yes"]].concat(), "x").expect(1);
@@ -55,7 +55,7 @@ fn who_would_lose_rights_of_ones_own_needs_force() {
 }
 
 #[test]
-fn an_error_has_its_file_line_and_column() {
+fn policy_error_reports_file_line_and_column() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("Pay.cedar"), "permit (\n").unwrap();
     let error = json!({"name": "pay", "line": 2, "column": 1, "text": "unexpected end"});
@@ -70,7 +70,7 @@ fn an_error_has_its_file_line_and_column() {
 }
 
 #[test]
-fn a_change_that_comes_too_late_leaves_nothing_behind() {
+fn version_conflict_withdraws_the_draft() {
     let conflict =
         json!({"type": "urn:keyward:error:POLICY_VERSION_CONFLICT", "title": "x", "code": "POLICY_VERSION_CONFLICT"});
     let server = server(found(false)).on("POST /v1/policies/drafts/pd_1/activate", 409, conflict);

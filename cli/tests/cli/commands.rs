@@ -1,7 +1,7 @@
-//! The real binary against a small responder: arguments in, requests on the wire, output and exit code out.
+//! Runs the real binary against a mock server and checks its requests, output and exit code.
 //!
-//! The responder knows no rules of its own. Each test says which request gets which answer; a request that no answer was
-//! laid out for gets a 599, so that a command which asks for more than expected fails its test.
+//! The mock has no logic: each test registers a response per request. Any other request gets a 599, so a command that
+//! sends an unexpected request fails its test.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -40,7 +40,7 @@ fn put_sends_what_was_piped_and_never_echoes_it() {
 }
 
 #[test]
-fn get_in_every_form() {
+fn get_supports_every_output_format() {
     let body = envelope(&json!({"data": {"password": "hunter2", "port": 1e2}, "metadata": version(3)}));
     let server = kv().on("GET /v1/secret/data/app/db", 200, body);
     let table = server.run(&["kv", "get", "secret/app/db"], "");
@@ -71,7 +71,7 @@ fn get_by_mount_version_and_alias() {
 }
 
 #[test]
-fn a_version_that_is_not_there_is_named() {
+fn error_names_the_missing_version() {
     let none = json!({"errors": []});
     let server = kv().on("GET /v1/secret/data/app/db?version=9", 404, none.clone()).on(
         "GET /v1/secret/data/app/db?alias=next",
@@ -85,7 +85,7 @@ fn a_version_that_is_not_there_is_named() {
 }
 
 #[test]
-fn nothing_there_is_exit_code_2() {
+fn not_found_exits_with_2() {
     let server = kv()
         .on("GET /v1/secret/data/app/db", 404, json!({"errors": []}))
         .on("GET /v1/secret/metadata/app/db?list=true", 404, json!({"errors": []}))
@@ -105,7 +105,7 @@ fn nothing_there_is_exit_code_2() {
 }
 
 #[test]
-fn a_deleted_version_shows_what_is_left_of_it() {
+fn deleted_version_shows_its_metadata() {
     let mut metadata = version(3);
     metadata["deletion_time"] = "2026-11-25T13:00:00Z".into();
     let server = kv().on("GET /v1/secret/data/app/db", 404, envelope(&json!({"data": null, "metadata": metadata})));
@@ -121,7 +121,7 @@ fn a_deleted_version_shows_what_is_left_of_it() {
 }
 
 #[test]
-fn a_version_that_will_end_is_there_until_then() {
+fn version_is_readable_until_its_deletion_time() {
     let mut metadata = version(1);
     metadata["deletion_time"] = "2999-01-01T00:00:00Z".into();
     let body = envelope(&json!({"data": {"a": "1"}, "metadata": metadata}));
@@ -131,13 +131,13 @@ fn a_version_that_will_end_is_there_until_then() {
         .on("PUT /v1/secret/data/app/db", 200, envelope(&version(2)));
     let run = server.run(&["kv", "get", "secret/app/db"], "").expect(0);
     assert!(run.out.contains("to be deleted at 2999-01-01T00:00:00Z"), "{}", run.out);
-    assert_eq!(run.err, "", "undelete would take its end away");
+    assert_eq!(run.err, "", "no undelete hint: it would clear the deletion time");
     server.run(&["kv", "rollback", "-version=1", "secret/app/db"], "").expect(0);
     assert_eq!(server.body("PUT /v1/secret/data/app/db")["data"], json!({"a": "1"}));
 }
 
 #[test]
-fn metadata_shows_who_did_what_where_the_server_says_so() {
+fn metadata_shows_attribution_when_the_server_reports_it() {
     const ASKED: &str = "GET /v1/secret/metadata/app/db?destroyed_by=true";
     let by = |actor: &str| json!({"actor": actor, "client_id": "c1", "operation": "update"});
     let version = json!({"created_time": "2026-11-25T12:00:00Z", "deletion_time": "", "destroyed": true});
@@ -159,7 +159,7 @@ fn metadata_shows_who_did_what_where_the_server_says_so() {
 }
 
 #[test]
-fn only_the_answer_that_was_asked_for_is_wrapped() {
+fn wrap_ttl_applies_only_to_the_main_request() {
     let wrapped = json!({"request_id": "", "data": null, "auth": null, "warnings": null,
         "wrap_info": {"token": "s.wrap", "accessor": "a", "ttl": 60, "creation_time": "t", "creation_path": "p"}});
     let value = |number| envelope(&json!({"data": {"a": "1"}, "metadata": version(number)}));
@@ -220,7 +220,7 @@ fn only_the_answer_that_was_asked_for_is_wrapped() {
 }
 
 #[test]
-fn a_blank_belongs_to_the_name() {
+fn spaces_in_names_are_preserved() {
     let server = Responder::start()
         .on("GET /v1/sys/internal/ui/mounts/secret/job%20", 200, preflight("secret/", "2"))
         .on("DELETE /v1/secret/data/job%20", 204, Value::Null)
@@ -239,17 +239,17 @@ fn a_blank_belongs_to_the_name() {
 }
 
 #[test]
-fn a_mount_is_no_secret() {
+fn rejects_mount_path_as_secret_path() {
     let server = Responder::start().on("GET /v1/sys/internal/ui/mounts/secret", 200, preflight("secret/", "2"));
     for verb in [&["kv", "delete"][..], &["kv", "get"], &["kv", "metadata", "delete"]] {
-        // As `secret/$NAME` comes out of a script that never set it.
+        // What `secret/$NAME` expands to when the variable is unset.
         let run = server.run(&[verb, &["secret/"]].concat(), "").expect(1);
         assert!(run.err.contains("`secret/` is a mount"), "{}", run.err);
     }
 }
 
 #[test]
-fn a_value_that_nobody_gave_is_pointed_out() {
+fn empty_value_prints_a_note() {
     let server = kv().on("PUT /v1/secret/data/app/db", 200, envelope(&version(1)));
     for stdin in ["", "\n"] {
         let run = server.run(&["kv", "put", "secret/app/db", "password=-"], stdin).expect(0);
@@ -291,7 +291,7 @@ fn patch_falls_back_to_read_and_write_with_cas() {
 }
 
 #[test]
-fn versions_are_sent_as_numbers_in_text() {
+fn versions_are_sent_as_strings() {
     let server = kv()
         .on("PUT /v1/secret/delete/app/db", 204, Value::Null)
         .on("PUT /v1/secret/undelete/app/db", 204, Value::Null)
@@ -308,7 +308,7 @@ fn versions_are_sent_as_numbers_in_text() {
 }
 
 #[test]
-fn rollback_writes_the_old_value_over_the_version_it_saw() {
+fn rollback_writes_the_old_value_with_cas() {
     let value = |text: &str, number| envelope(&json!({"data": {"a": text}, "metadata": version(number)}));
     let server = kv()
         .on("GET /v1/secret/data/app/db", 200, value("new", 4))
@@ -409,7 +409,7 @@ fn tokens() {
 }
 
 #[test]
-fn login_keeps_the_token_and_says_so_without_showing_it_elsewhere() {
+fn login_stores_the_token_unless_token_only() {
     let server = Responder::start()
         .on("GET /v1/auth/token/lookup-self", 200, envelope(&json!({"id": "s.mine", "policies": ["app"], "ttl": 60})))
         .on("PUT /v1/auth/userpass/login/ann", 200, json!({"request_id": "r", "auth": {"client_token": "s.ann"}}));
@@ -426,7 +426,7 @@ fn login_keeps_the_token_and_says_so_without_showing_it_elsewhere() {
 }
 
 #[test]
-fn status_tells_sealed_from_unreachable() {
+fn status_distinguishes_sealed_from_unreachable() {
     let seal = |sealed: bool| json!({"type": "shamir", "initialized": true, "sealed": sealed, "t": 3, "n": 5, "progress": 1, "nonce": "x", "version": "1"});
     let open = Responder::start().on("GET /v1/sys/seal-status", 200, seal(false)).on(
         "GET /v1/sys/leader",
@@ -477,7 +477,7 @@ fn operator_commands() {
 }
 
 #[test]
-fn members_of_a_cluster() {
+fn cluster_membership_commands() {
     let member = |id: &str, leader: bool| {
         json!({"id": id, "raft_id": "1", "name": id, "role": "voter", "leader": leader, "lag": 0,
             "last_heard_ms": null, "node_address": "h:1", "api_address": "u", "certificate_until": "soon"})
@@ -498,7 +498,7 @@ fn members_of_a_cluster() {
         .on("POST /v1/sys/cluster/members/two/promote", 204, Value::Null)
         .on("PUT /v1/sys/step-down", 204, Value::Null);
     let run = server.run(&["operator", "join-token", "-ttl=5m", "-name=two"], "").expect(0);
-    assert_eq!(run.out, "kwj1.x\n", "one line to hand on; the rest is a hint");
+    assert_eq!(run.out, "kwj1.x\n", "stdout holds only the token; hints go to stderr");
     assert!(run.err.contains("keyward server --join - --listen HOST:8200"), "{}", run.err);
     assert!(run.err.contains("warning: only on this machine"), "{}", run.err);
     assert_eq!(server.body("POST /v1/sys/cluster/join-token"), json!({"ttl": "5m", "name": "two"}));
@@ -520,7 +520,7 @@ fn members_of_a_cluster() {
 }
 
 #[test]
-fn without_a_leader_the_status_says_so() {
+fn status_reports_missing_leader() {
     let member =
         |name: &str, candidacy: &str| json!({"id": name, "role": "voter", "leader": false, "candidacy": candidacy});
     let members = json!({"members": [member("one", "willing"), member("two", "barred")], "leader": null, "term": 17});
@@ -570,13 +570,13 @@ fn policies_and_mounts() {
     assert_eq!((run.out.as_str(), run.err.as_str()), ("disabled team/ (if it was mounted)\n", ""));
     let run = server.run(&["secrets", "disable", "-format=json", "kv/"], "").expect(0);
     assert_eq!((run.out.as_str(), run.err.as_str()), ("", "disabled kv/ (if it was mounted)\n"));
-    assert_eq!(server.count("GET"), asked, "a token may be good for one request");
+    assert_eq!(server.count("GET"), asked, "no extra request: the token may have a single use");
     let names = server.run(&["policy", "list", "-format=json"], "").expect(0).out;
     assert_eq!(serde_json::from_str::<Value>(&names).unwrap(), json!(["default", "root"]));
 }
 
 #[test]
-fn any_path() {
+fn generic_commands_work_on_any_path() {
     let server = Responder::start()
         .on("GET /v1/cubbyhole/a", 200, envelope(&json!({"k": "v"})))
         .on("PUT /v1/cubbyhole/a", 204, Value::Null)
@@ -599,7 +599,7 @@ fn any_path() {
 }
 
 #[test]
-fn bare_answers_have_the_shape_that_scripts_for_vault_expect() {
+fn responses_without_envelope_are_printed_as_vault_does() {
     let server = Responder::start().on("GET /v1/sys/health", 200, json!({"sealed": false, "version": "1"}));
     let out = server.run(&["read", "-format=json", "sys/health"], "").expect(0).out;
     let answer: Value = serde_json::from_str(&out).unwrap();
@@ -610,7 +610,7 @@ fn bare_answers_have_the_shape_that_scripts_for_vault_expect() {
 }
 
 #[test]
-fn refusals_say_what_to_do() {
+fn errors_suggest_a_fix() {
     let server = kv().on("GET /v1/secret/data/app/db", 403, denied());
     let run = server.run(&["kv", "get", "secret/app/db"], "");
     run.expect(2);
@@ -623,7 +623,7 @@ fn refusals_say_what_to_do() {
 }
 
 #[test]
-fn addresses_that_do_not_answer() {
+fn connection_errors_are_explained() {
     let home = tempfile::tempdir().unwrap();
     // A port that was free a moment ago.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
@@ -642,7 +642,7 @@ fn addresses_that_do_not_answer() {
 }
 
 #[test]
-fn certificates_are_believed_by_name_of_their_authority_only() {
+fn tls_verifies_the_ca_and_host_name() {
     let home = tempfile::tempdir().unwrap();
     let arguments = ["bench-responder", "--tls", "--read-bytes=2", "--write-bytes=2", "--list-bytes=2"];
     let mut server = Run::command(home.path(), &arguments, &[]).spawn().unwrap();
@@ -657,7 +657,7 @@ fn certificates_are_believed_by_name_of_their_authority_only() {
     };
     assert!(run("localhost", &[]).expect(2).err.contains("--ca-cert FILE or KEYWARD_CACERT"));
     let known = [("VAULT_CACERT", authority.to_str().unwrap())];
-    // Its answer is no JSON: we got through.
+    // The response is not JSON, so this error shows that the TLS handshake succeeded.
     assert!(run("localhost", &known).expect(2).err.contains("unexpected answer"));
     assert!(run("127.0.0.1", &known).expect(2).err.contains("is for another name"));
     assert!(run("127.0.0.1", &[("KEYWARD_SKIP_VERIFY", "true")]).expect(2).err.contains("unexpected answer"));
@@ -672,7 +672,7 @@ fn certificates_are_believed_by_name_of_their_authority_only() {
 }
 
 #[test]
-fn bench_makes_measures_and_removes() {
+fn bench_populates_measures_and_cleans_up() {
     let server = Responder::start()
         .on("GET /v1/sys/internal/ui/mounts/kv", 200, preflight("kv/", "2"))
         .otherwise(200, envelope(&version(1)));
@@ -701,7 +701,7 @@ fn bench_makes_measures_and_removes() {
     assert_eq!(server.count("DELETE /v1/kv/metadata/keyward-bench/passing/f000000"), 25);
     assert_eq!(server.count("DELETE /v1/kv/metadata/keyward-bench/passing/f0000002/k4"), 1);
     assert!(server.count("PUT /v1/kv/data/keyward-bench/passing/f000000") >= 25);
-    assert_eq!(server.count("DELETE /v1/kv/metadata/keyward-bench/f"), 0, "what --populate made is left");
+    assert_eq!(server.count("DELETE /v1/kv/metadata/keyward-bench/f"), 0, "secrets from --populate are not deleted");
 
     let filled = server.run(&["bench", "-mount=kv", "--populate=30", "--prefix=a/b"], "").expect(0);
     assert!(filled.out.contains("\n30 "), "{}", filled.out);
@@ -710,7 +710,7 @@ fn bench_makes_measures_and_removes() {
 }
 
 #[test]
-fn bench_deals_its_connections_out_to_all_nodes() {
+fn bench_spreads_connections_over_all_nodes() {
     let node = || {
         Responder::start()
             .on("GET /v1/sys/internal/ui/mounts/secret", 200, preflight("secret/", "2"))
@@ -728,7 +728,7 @@ fn bench_deals_its_connections_out_to_all_nodes() {
 }
 
 #[test]
-fn bench_counts_what_is_refused_as_errors() {
+fn bench_counts_rejected_requests_as_errors() {
     let server = Responder::start()
         .on("GET /v1/sys/internal/ui/mounts/secret", 200, preflight("secret/", "2"))
         .on("GET /v1/secret/data/keyward-bench/f0000000/k0", 200, Value::Null)
@@ -745,7 +745,7 @@ fn bench_counts_what_is_refused_as_errors() {
 }
 
 #[test]
-fn a_write_whose_outcome_is_not_known_is_sent_again_as_the_same() {
+fn write_with_unknown_outcome_is_retried_with_the_same_idempotency_key() {
     let unknown = json!({"errors": ["it is not known whether this was done: read before you try again"]});
     let put = "PUT /v1/secret/data/app/db";
     let server = kv().on(put, 503, unknown).on("GET /v1/secret/data/app/db", 200, envelope(&json!({"data": {}})));
@@ -754,19 +754,19 @@ fn a_write_whose_outcome_is_not_known_is_sent_again_as_the_same() {
     assert_eq!(first.len(), 4);
     assert!(first[0].is_some() && first.iter().all(|id| *id == first[0]), "{first:?}");
     server.run(&["kv", "put", "secret/app/db", "a=1"], "").expect(2);
-    assert_ne!(server.headers_of(put, "idempotency-key")[4], first[0], "another write is another one");
+    assert_ne!(server.headers_of(put, "idempotency-key")[4], first[0], "a new write gets a new key");
     server.run(&["read", "secret/data/app/db"], "").expect(0);
     assert_eq!(server.headers_of("GET /v1/secret/data/app/db", "idempotency-key"), [None]);
 
     let refused = kv().on(put, 503, json!({"errors": ["there is no leader at the moment: nothing was changed; try again"]}));
     refused.run(&["kv", "put", "secret/app/db", "a=1"], "").expect(2);
-    assert_eq!(refused.headers_of(put, "idempotency-key").len(), 1, "what was not done is the caller's to repeat");
+    assert_eq!(refused.headers_of(put, "idempotency-key").len(), 1, "a write that definitely failed is not retried");
 
     let full = json!({"errors": ["too many writes with an Idempotency-Key are remembered, for this token or in total"]});
     let full = kv().on(put, 503, full);
     full.run(&["kv", "put", "secret/app/db", "a=1"], "").expect(2);
     let ids = full.headers_of(put, "idempotency-key");
-    assert!(matches!(&ids[..], [Some(_), None]), "once more, without one: {ids:?}");
+    assert!(matches!(&ids[..], [Some(_), None]), "expected one retry without a key: {ids:?}");
 }
 
 #[test]
@@ -824,7 +824,7 @@ fn usage_errors_are_exit_code_1_and_help_is_0() {
 }
 
 #[test]
-fn a_reader_that_leaves_early_is_no_error() {
+fn closed_stdout_is_not_an_error() {
     let home = tempfile::tempdir().unwrap();
     let mut child = Run::command(home.path(), &["completion", "zsh"], &[]).stdout(Stdio::piped()).spawn().unwrap();
     drop(child.stdout.take());
@@ -857,7 +857,7 @@ fn formats_are_shown_and_switched() {
 }
 
 #[test]
-fn a_refusal_says_what_would_help_where_the_server_does() {
+fn permission_error_shows_the_server_hint() {
     let server = kv()
         .on("GET /v1/secret/data/app/db", 403, denied())
         .with_field("keyward-code", "ACCESS_DENIED")

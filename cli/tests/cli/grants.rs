@@ -1,4 +1,5 @@
-//! Grants on the command line: what is asked for, where handles go, and that a use is never sent twice.
+//! The `grant` commands: the requests they send, where handles are stored or printed, and that a use is never sent
+//! twice.
 
 use std::fs;
 use std::path::Path;
@@ -35,7 +36,7 @@ fn at(server: &Responder, home: &Path, arguments: &[&str], stdin: &str) -> Run {
 }
 
 #[test]
-fn a_grant_is_asked_for_used_and_used_up() {
+fn grant_is_created_used_and_exhausted() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Responder::start().on("POST /v1/grants", 201, granted("gr_1", Some(2)));
@@ -68,7 +69,7 @@ fn a_grant_is_asked_for_used_and_used_up() {
 }
 
 #[test]
-fn a_use_is_sent_once_and_a_lost_answer_is_a_lost_use() {
+fn use_is_not_retried_when_the_response_is_lost() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let unknown = |mut problem: Value| {
@@ -97,7 +98,7 @@ fn a_use_is_sent_once_and_a_lost_answer_is_a_lost_use() {
         assert_eq!(server.count("POST"), 1, "{status}");
     }
 
-    // Somebody takes the request and says nothing.
+    // A server that reads the request and closes the connection without responding.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     move_to(&address);
@@ -110,11 +111,11 @@ fn a_use_is_sent_once_and_a_lost_answer_is_a_lost_use() {
     });
     is_lost(Run::of(home, &read, "", &[("KEYWARD_ADDR", &address), ("KEYWARD_TOKEN", "t")]).expect(2));
     let (taken, listener) = silent.join().unwrap();
-    assert!(taken > 0 && listener.accept().is_err(), "it was sent again");
+    assert!(taken > 0 && listener.accept().is_err(), "the request was retried");
 }
 
 #[test]
-fn a_read_without_a_grant_is_not_a_plain_read() {
+fn read_without_a_grant_does_not_fall_back_to_a_plain_read() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Responder::start().on("POST /v1/grants", 201, granted("gr_1", None));
@@ -137,7 +138,7 @@ fn a_read_without_a_grant_is_not_a_plain_read() {
 }
 
 #[test]
-fn a_handle_goes_where_it_was_asked_for() {
+fn handle_is_printed_only_on_request() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Responder::start().on("POST /v1/grants", 201, granted("gr_1", Some(2))).on(
@@ -154,7 +155,7 @@ fn a_handle_goes_where_it_was_asked_for() {
     assert!(create(home, &["-format=json"]).expect(0).out.contains(HANDLE));
     assert_eq!(create(home, &["-field=grant"]).expect(0).out, "gr_1");
 
-    // A service may have no home: the handle that it gets is all it needs.
+    // A service may have no home directory; the handle alone is enough.
     let nowhere = Path::new("/dev/null");
     let variables = [("KEYWARD_TOKEN", "t"), ("HOME", "/dev/null")];
     let line = ["grant", "create", "secret/prod/app/db"];
@@ -171,7 +172,7 @@ fn a_handle_goes_where_it_was_asked_for() {
 }
 
 #[test]
-fn several_secrets_get_a_grant_each_or_none() {
+fn batch_grants_all_secrets_or_none() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let mut second = granted("gr_2", Some(1));
@@ -191,7 +192,7 @@ fn several_secrets_get_a_grant_each_or_none() {
 }
 
 #[test]
-fn grants_are_listed_shown_and_ended() {
+fn grants_are_listed_shown_and_revoked() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let grant = json!({"grant_id": "gr_1", "uri": URI, "action": "read", "purpose": null, "state": "active",
@@ -228,7 +229,7 @@ fn grants_are_listed_shown_and_ended() {
 }
 
 #[test]
-fn a_bound_grant_is_used_with_a_proof_of_its_key() {
+fn bound_grant_is_used_with_a_dpop_proof() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let mut bound = granted("gr_1", Some(2));
@@ -252,7 +253,7 @@ fn a_bound_grant_is_used_with_a_proof_of_its_key() {
     let server = server.with_field("dpop-nonce", "n1").on("POST /v1/secrets/read", 401, problem(401, "USE_DPOP_NONCE"));
     at(&server, home, &["grant", "read", "secret/prod/app/db"], "").expect(2);
     let proofs = server.headers_of("POST /v1/secrets/read", "dpop");
-    let [first, second] = proofs.as_slice() else { panic!("once more with the nonce, and no more: {proofs:?}") };
+    let [first, second] = proofs.as_slice() else { panic!("expected exactly one retry with the nonce: {proofs:?}") };
     let (first, second) = (parts(first.as_ref().unwrap()), parts(second.as_ref().unwrap()));
     assert_eq!((&first.0, &second.0), (&key, &key));
     assert_eq!((&first.1["nonce"], &second.1["nonce"]), (&Value::Null, &json!("n1")));

@@ -1,4 +1,4 @@
-//! What people and scripts know from `vault` and `bao`: flags, variables and commands do here what they do there.
+//! Flags, environment variables and commands that behave as they do in `vault` and `bao`.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::responder::{Responder, Run, denied, envelope, preflight};
 const MOUNTS: &str = "GET /v1/sys/internal/ui/mounts/secret/app/db";
 
 #[test]
-fn a_request_is_shown_and_not_sent() {
+fn output_flags_print_the_request_without_sending_it() {
     let server = Responder::start().on(MOUNTS, 200, preflight("secret/", "2"));
     let address = server.address();
     let shown = |arguments: &[&str]| server.run(arguments, "").expect(0).out;
@@ -42,9 +42,9 @@ fn a_request_is_shown_and_not_sent() {
         assert_eq!(shown(&[arguments, &["-output-policy"]].concat()), rule);
     }
     assert_eq!(shown(&["status", "-output-policy"]), "path \"sys/seal-status\" {\n  capabilities = [\"read\"]\n}\n");
-    assert_eq!(server.count("GET") + server.count("PUT"), server.count(MOUNTS), "only the mount was asked for");
+    assert_eq!(server.count("GET") + server.count("PUT"), server.count(MOUNTS), "only the mount lookup is sent");
 
-    // What a command looks up to know what to send is looked up.
+    // Lookups that are needed to build the request are still sent.
     let mount = json!({"secret/": {"type": "kv", "options": {"version": "2"}}});
     let server = server.on("GET /v1/sys/mounts", 200, envelope(&mount));
     let run = server.run(&["secrets", "disable", "-output-policy", "secret"], "").expect(0);
@@ -53,7 +53,7 @@ fn a_request_is_shown_and_not_sent() {
 }
 
 #[test]
-fn the_token_in_force_is_printed() {
+fn print_token_shows_the_effective_token() {
     let home = tempfile::tempdir().unwrap();
     let printed = |variables: &[(&str, &str)]| Run::of(home.path(), &["print", "token"], "", variables).expect(0);
     assert_eq!(printed(&[]).out, "\n");
@@ -64,7 +64,7 @@ fn the_token_in_force_is_printed() {
 }
 
 #[test]
-fn a_token_is_sent_without_what_was_pasted_along() {
+fn token_is_stripped_of_bom_and_line_ending() {
     let home = tempfile::tempdir().unwrap();
     let server = Responder::start().on("GET /v1/a/b", 200, envelope(&json!({"x": "y"})));
     let read = |arguments: &[&str], variables: &[(&str, &str)]| server.run_at(home.path(), arguments, "", variables);
@@ -83,7 +83,7 @@ fn a_token_is_sent_without_what_was_pasted_along() {
 }
 
 #[test]
-fn a_dead_token_is_named_by_where_it_came_from() {
+fn invalid_token_error_names_its_source() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join(".keyward-token"), "s.kept").unwrap();
     let dead = json!({"errors": ["2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n"]});
@@ -97,7 +97,7 @@ fn a_dead_token_is_named_by_where_it_came_from() {
 }
 
 #[test]
-fn settings_as_the_others_write_them() {
+fn accepts_vault_style_settings() {
     let home = tempfile::tempdir().unwrap();
     let server = Responder::start().on("GET /v1/a/b", 200, envelope(&json!({"x": "one"})));
     let read = |arguments: &[&str], variables: &[(&str, &str)]| {
@@ -119,7 +119,7 @@ fn settings_as_the_others_write_them() {
 }
 
 #[test]
-fn requests_go_through_the_proxy_that_is_named() {
+fn requests_use_the_configured_proxy() {
     let home = tempfile::tempdir().unwrap();
     let proxy = Responder::start().on("GET http://127.0.0.1:1/v1/a/b", 200, envelope(&json!({"x": "y"})));
     let read = |variables: &[(&str, &str)]| {
@@ -139,7 +139,7 @@ fn requests_go_through_the_proxy_that_is_named() {
 }
 
 #[test]
-fn what_a_server_has_besides_secrets() {
+fn lease_auth_audit_and_path_help_commands() {
     let lease = json!({"lease_id": "db/creds/x/1", "renewable": true, "lease_duration": 300, "data": null});
     let token =
         json!({"token/": {"type": "token", "accessor": "auth_token_1", "description": "by tokens", "config": {}}});
@@ -171,7 +171,7 @@ fn what_a_server_has_besides_secrets() {
 }
 
 #[test]
-fn what_a_server_has_not_is_said() {
+fn unsupported_features_are_reported() {
     let unsupported = json!({"errors": ["1 error occurred:\n\t* unsupported path\n\n"]});
     let server = Responder::start().otherwise(404, unsupported).on(
         "POST /v1/sys/auth/approle",
@@ -193,7 +193,7 @@ fn what_a_server_has_not_is_said() {
 }
 
 #[test]
-fn a_policy_file_is_laid_out() {
+fn policy_fmt_formats_a_file() {
     let home = tempfile::tempdir().unwrap();
     let (file, text) = (home.path().join("p.hcl"), "\u{feff}path \"a\" {capabilities=[\"read\"]} # why\r\n");
     fs::write(&file, text).unwrap();
@@ -207,7 +207,7 @@ fn a_policy_file_is_laid_out() {
 }
 
 #[test]
-fn what_nobody_typed_in_view_is_not_in_a_request_that_is_shown() {
+fn curl_string_hides_secrets_not_given_as_arguments() {
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("key");
     fs::write(&key, "c2VjcmV0\n").unwrap();
@@ -243,7 +243,7 @@ fn what_nobody_typed_in_view_is_not_in_a_request_that_is_shown() {
 }
 
 #[test]
-fn a_recovery_share_from_a_pipe_goes_before_the_key_file() {
+fn piped_recovery_share_takes_precedence_over_the_key_file() {
     let home = tempfile::tempdir().unwrap();
     let key = home.path().join("key");
     fs::write(&key, "file\n").unwrap();

@@ -1,4 +1,4 @@
-//! Login methods: how an administrator manages them, and how people and machines log in by them.
+//! Auth methods: managing them with `auth`, and using them with `login`.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use crate::responder::{Responder, Run, envelope};
 
-/// What a server says to `error`.
+/// A Vault error body containing `error`.
 fn errors(error: &str) -> Value {
     json!({"errors": [error]})
 }
 
-/// A server with `userpass` and `approle`, which let everybody in.
+/// A server whose `userpass` and `approle` methods accept any credentials.
 fn open() -> Responder {
     let token = |token: &str| json!({"request_id": "r", "data": null, "auth": {"client_token": token}});
     Responder::start()
@@ -22,14 +22,14 @@ fn open() -> Responder {
         .on("PUT /v1/auth/approle/login", 200, token("s.app"))
 }
 
-/// Logs in without a token, and with nothing in the home.
+/// Runs `login` with no token and an empty home directory.
 fn login(server: &Responder, arguments: &[&str], stdin: &str) -> Run {
     let home = tempfile::tempdir().unwrap();
     server.run_at(home.path(), &[&["login"], arguments].concat(), stdin, &[])
 }
 
 #[test]
-fn a_password_is_sent_with_its_blanks_and_without_the_line_end() {
+fn password_retains_spaces_but_not_the_line_ending() {
     let server = open();
     for (arguments, stdin) in [
         (&["-method=userpass", "username=ann"][..], " hunter 2 \n"),
@@ -49,7 +49,7 @@ fn a_password_is_sent_with_its_blanks_and_without_the_line_end() {
 }
 
 #[test]
-fn a_password_typed_as_soon_as_it_is_asked_for_is_not_shown() {
+fn password_typed_right_after_the_prompt_is_not_echoed() {
     let server = open();
     let home = tempfile::tempdir().unwrap();
     let line = format!("{} login -method=userpass -no-print username=ann", env!("CARGO_BIN_EXE_keyward"));
@@ -76,7 +76,7 @@ fn a_password_typed_as_soon_as_it_is_asked_for_is_not_shown() {
 }
 
 #[test]
-fn a_pasted_secret_id_is_sent_without_what_came_along() {
+fn secret_id_is_stripped_of_bom_and_whitespace() {
     let server = open();
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("role"), "\u{feff}r-1\r\n").unwrap();
@@ -96,7 +96,7 @@ fn a_pasted_secret_id_is_sent_without_what_came_along() {
 }
 
 #[test]
-fn a_token_is_shown_and_kept_as_asked() {
+fn flags_control_printing_and_storing_the_token() {
     let home = tempfile::tempdir().unwrap();
     let server = open();
     let out = |flags: &[&str]| {
@@ -135,11 +135,11 @@ fn a_failed_login_says_why_in_one_sentence() {
         let run = login(&server, arguments, "hunter2").expect(2);
         assert!(run.err.starts_with(said) && !run.err.contains("hunter2"), "{arguments:?}: {}", run.err);
     }
-    assert!(server.raw_body(there).is_empty(), "the question holds no secret");
+    assert!(server.raw_body(there).is_empty(), "the probe request contains no secret");
 }
 
 #[test]
-fn a_method_that_is_not_there_is_answered_with_those_that_are() {
+fn unknown_method_error_lists_available_methods() {
     let shown = envelope(&json!({"auth": {"people/": {"type": "userpass"}}, "secret": {}}));
     let server =
         Responder::start().otherwise(403, errors("permission denied")).on("GET /v1/sys/internal/ui/mounts", 200, shown);
@@ -157,7 +157,7 @@ fn a_method_that_is_not_there_is_answered_with_those_that_are() {
 }
 
 #[test]
-fn what_cannot_be_a_login_is_refused_before_anything_is_sent() {
+fn invalid_login_arguments_are_rejected_before_any_request() {
     let server = Responder::start();
     for (arguments, said) in [
         (&["-method=userpass"][..], "`username` is missing"),
@@ -179,7 +179,7 @@ fn what_cannot_be_a_login_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn a_login_that_is_only_shown_holds_no_secret_that_nobody_typed_in_view() {
+fn login_curl_string_hides_a_password_from_stdin() {
     let server = Responder::start();
     for arguments in [&["username=ann"][..], &["username=ann", "password=-"]] {
         let flags = ["-method=userpass", "-output-curl-string"];
@@ -189,7 +189,7 @@ fn a_login_that_is_only_shown_holds_no_secret_that_nobody_typed_in_view() {
 }
 
 #[test]
-fn methods_are_managed_by_whatever_people_call_their_path() {
+fn auth_commands_accept_any_spelling_of_the_path() {
     let mounted = envelope(&json!({
         "people/": {"type": "userpass", "accessor": "auth_userpass_1", "description": "all of us", "uuid": "u",
             "config": {"default_lease_ttl": 3600, "max_lease_ttl": 0, "token_type": "batch"}},
@@ -241,7 +241,7 @@ fn methods_are_managed_by_whatever_people_call_their_path() {
 }
 
 #[test]
-fn a_password_is_set_as_it_will_be_typed() {
+fn setting_a_password_strips_the_line_ending() {
     let server = Responder::start().on("PUT /v1/auth/userpass/users/ann", 204, Value::Null);
     server.run(&["write", "auth/userpass/users/ann", "password=-"], "hunter 2 \r\n").expect(0);
     assert_eq!(server.body("PUT /v1/auth/userpass/users/ann"), json!({"password": "hunter 2 "}));

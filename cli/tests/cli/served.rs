@@ -1,4 +1,4 @@
-//! The command line against a server of its own: what only a real one can say.
+//! CLI tests that need a real server.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -7,26 +7,26 @@ use std::process::{Child, Stdio};
 
 use crate::responder::Run;
 
-/// A server that goes with the test.
+/// A server process that is killed on drop.
 struct Server {
     child: Child,
     greeting: String,
 }
 
 impl Server {
-    /// Starts one, and reads what it says to somebody who is new.
+    /// Starts a server and reads its startup banner.
     fn start(home: &Path, arguments: &[&str]) -> Self {
         let mut child =
             Run::command(home, &[&["server"], arguments].concat(), &[]).stderr(Stdio::null()).spawn().unwrap();
         let mut out = BufReader::new(child.stdout.take().unwrap());
         let mut greeting = String::new();
         while !greeting.contains("kv get") {
-            assert!(out.read_line(&mut greeting).unwrap() > 0, "the server ended: {greeting}");
+            assert!(out.read_line(&mut greeting).unwrap() > 0, "the server exited: {greeting}");
         }
         Self { child, greeting }
     }
 
-    /// The word that follows `label` in the greeting.
+    /// The word that follows `label` in the banner.
     fn said(&self, label: &str) -> String {
         self.greeting.split_once(label).expect(label).1.split_whitespace().next().unwrap().to_owned()
     }
@@ -40,7 +40,7 @@ impl Drop for Server {
 }
 
 #[test]
-fn the_rule_that_is_shown_is_the_one_that_works() {
+fn suggested_policy_allows_the_request() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
@@ -77,18 +77,18 @@ fn the_rule_that_is_shown_is_the_one_that_works() {
         let shown = run("root", &[arguments, &["-output-policy"]].concat(), "").expect(0).out;
         for rules in [hint, &shown] {
             let run = run(&token_with(rules), arguments, "");
-            // Rotating ends with a look at the new term, which is another request.
+            // `rotate` finishes by reading the new term, which is a separate request.
             let next = run.err.contains("may not read `sys/key-status`") && arguments[1] == "rotate";
             assert!(!run.err.contains("may not") || next, "{arguments:?} with {rules}: {}", run.err);
             if arguments[1] == "seal" {
-                return; // the last one: nothing answers a sealed server's clients
+                return; // must be last: a sealed server rejects all requests
             }
         }
     }
 }
 
 #[test]
-fn a_server_of_this_machine_is_believed_at_its_own_address() {
+fn local_server_is_trusted_at_its_own_address() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0"]);
@@ -130,7 +130,7 @@ fn a_server_of_this_machine_is_believed_at_its_own_address() {
 }
 
 #[test]
-fn a_server_is_found_here_although_others_reach_it_by_a_name() {
+fn local_server_is_found_when_api_address_is_a_host_name() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let configuration = "listen.address = \"127.0.0.1:0\"\ncluster.api_address = \"https://keyward.invalid:8200\"\n";

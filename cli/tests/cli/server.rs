@@ -1,4 +1,4 @@
-//! `keyward server` from the outside: a first start, a first secret, a stop, a second start.
+//! End-to-end tests of `keyward server`: first start, first secret, shutdown and restart.
 
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -15,7 +15,7 @@ struct Server {
 }
 
 impl Server {
-    /// Starts one, and reads its greeting up to a line that holds `last`.
+    /// Starts a server and reads its banner up to the line that contains `last`.
     fn start(home: &Path, arguments: &[&str], last: &str) -> Self {
         Self::of(keyward(home).arg("server").args(arguments), last)
     }
@@ -25,18 +25,18 @@ impl Server {
         let mut out = BufReader::new(child.stdout.take().unwrap());
         let mut greeting = String::new();
         while !greeting.contains(last) {
-            assert!(out.read_line(&mut greeting).unwrap() > 0, "the server ended: {greeting}");
+            assert!(out.read_line(&mut greeting).unwrap() > 0, "the server exited: {greeting}");
         }
         Self { child, out, greeting }
     }
 
-    /// The word that follows `label` in the greeting.
+    /// The word that follows `label` in the banner.
     fn said(&self, label: &str) -> String {
         let rest = self.greeting.split_once(label).expect(label).1;
         rest.split_whitespace().next().unwrap().to_owned()
     }
 
-    /// Asks it to stop, and checks that it stops well.
+    /// Sends SIGTERM and checks that the server exits cleanly.
     fn stop(mut self) {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
@@ -47,7 +47,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // After a failed test; a stopped server is gone already.
+        // Cleans up after a failed test; a stopped server has already exited.
         self.child.kill().ok();
         self.child.wait().ok();
     }
@@ -75,7 +75,7 @@ fn good(home: &Path, arguments: &[&str], stdin: &str) -> String {
 }
 
 #[test]
-fn what_is_no_text_is_not_taken_for_another() {
+fn rejects_non_utf8_argument() {
     let home = tempfile::tempdir().unwrap();
     let latin = OsStr::from_bytes(b"secret/caf\xe9");
     let output = keyward(home.path()).args(["kv", "delete"]).arg(latin).output().unwrap();
@@ -85,7 +85,7 @@ fn what_is_no_text_is_not_taken_for_another() {
 }
 
 #[test]
-fn a_server_to_try() {
+fn dev_server_end_to_end() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
@@ -158,7 +158,7 @@ fn a_server_to_try() {
 }
 
 #[test]
-fn a_development_server_has_the_secrets_of_a_file_as_it_is_now() {
+fn dev_server_serves_the_current_contents_of_a_secrets_file() {
     let home = tempfile::tempdir().unwrap();
     let (home, file) = (home.path(), home.path().join("secrets.yaml"));
     let arguments =
@@ -183,7 +183,7 @@ fn a_development_server_has_the_secrets_of_a_file_as_it_is_now() {
 }
 
 #[test]
-fn one_thing_is_not_taken_for_another() {
+fn handles_trailing_spaces_scheduled_deletion_wrapping_and_boms() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
@@ -218,7 +218,7 @@ fn one_thing_is_not_taken_for_another() {
 }
 
 #[test]
-fn a_first_start_is_guided_and_what_was_kept_is_there_after_the_next() {
+fn first_start_is_guided_and_data_survives_a_restart() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let arguments = ["--data=kept", "--listen=127.0.0.1:0"];
@@ -237,7 +237,7 @@ fn a_first_start_is_guided_and_what_was_kept_is_there_after_the_next() {
 }
 
 #[test]
-fn keys_that_nobody_could_see_are_not_lost_in_silence() {
+fn init_reports_keys_lost_to_a_closed_stdout() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let _server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
@@ -252,7 +252,7 @@ fn keys_that_nobody_could_see_are_not_lost_in_silence() {
     let lost = init_unseen(home);
     assert!(lost.contains("broken pipe") && lost.contains("empty its data folder"), "{lost}");
 
-    // A key file still opens its server.
+    // With a key file, the server is still recoverable.
     let other = tempfile::tempdir().unwrap();
     let _server = Server::start(other.path(), &["--data=kept", "--listen=127.0.0.1:0"], "kv get");
     let lost = init_unseen(other.path());
@@ -262,7 +262,7 @@ fn keys_that_nobody_could_see_are_not_lost_in_silence() {
 }
 
 #[test]
-fn the_first_steps_with_a_passphrase_are_those_that_are_needed() {
+fn passphrase_banner_omits_the_unseal_step() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=passphrase"], "kv get");
@@ -273,7 +273,7 @@ fn the_first_steps_with_a_passphrase_are_those_that_are_needed() {
 }
 
 #[test]
-fn a_development_server_listens_where_it_is_told() {
+fn dev_server_honours_listen_flag() {
     let home = tempfile::tempdir().unwrap();
     let server = Server::start(home.path(), &["--dev", "--listen=127.0.0.1:0"], "kv get");
     assert!(!server.said("Address:").ends_with(":8200"), "{}", server.greeting);
@@ -281,7 +281,7 @@ fn a_development_server_listens_where_it_is_told() {
 }
 
 #[test]
-fn another_server_at_a_remembered_address_is_believed_as_before() {
+fn remembered_ca_does_not_replace_system_roots() {
     let home = tempfile::tempdir().unwrap();
     let servers = ["one", "other"].map(|name| {
         let home = home.path().join(name);
@@ -297,12 +297,12 @@ fn another_server_at_a_remembered_address_is_believed_as_before() {
         output.unwrap().status.code()
     };
     assert_eq!(status(&address, known), Some(2), "not initialised");
-    assert_eq!(status(&address, gone), Some(1), "nobody vouches for it");
+    assert_eq!(status(&address, gone), Some(1), "no trusted CA signed its certificate");
     assert_eq!(status(&one.said("listens on"), gone), Some(2));
 }
 
 #[test]
-fn a_root_token_that_is_gone_comes_back_from_the_key_file_as_does_a_sealed_server() {
+fn key_file_unseals_and_generates_a_root_token() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let arguments = ["--data=kept", "--listen=127.0.0.1:0"];
@@ -314,7 +314,7 @@ fn a_root_token_that_is_gone_comes_back_from_the_key_file_as_does_a_sealed_serve
     assert_eq!((&made["unseal_keys_b64"], &made["recovery_keys_threshold"]), (&json!([]), &json!(0)), "{made}");
     let root = made["root_token"].as_str().unwrap();
 
-    // What outlives the root token, and what is said when that goes.
+    // Create a token that outlives the root token, then check the warning when the root token is revoked.
     good(home, &["login", "-no-print"], root);
     good(home, &["policy", "write", "admin", "-"], "path \"*\" { capabilities = [\"read\", \"update\", \"sudo\"] }");
     let admin = ["token", "create", "-orphan", "-policy=admin", "-period=768h", "-field=token"];
@@ -345,7 +345,7 @@ fn a_root_token_that_is_gone_comes_back_from_the_key_file_as_does_a_sealed_serve
 }
 
 #[test]
-fn a_development_server_that_was_sealed_opens_with_the_key_that_it_showed() {
+fn sealed_dev_server_unseals_with_the_printed_key() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let arguments = ["--dev", "--dev-root-token-id=root", "--dev-listen-address=127.0.0.1:0"];
@@ -359,7 +359,7 @@ fn a_development_server_that_was_sealed_opens_with_the_key_that_it_showed() {
 }
 
 #[test]
-fn a_configuration_is_checked_with_the_files_that_it_names() {
+fn check_config_also_checks_referenced_files() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let check = |text: &str| {
@@ -394,7 +394,7 @@ fn a_configuration_is_checked_with_the_files_that_it_names() {
 }
 
 #[test]
-fn holders_of_shares_get_a_root_token_together_or_one_by_one() {
+fn generate_root_accepts_shares_together_or_one_by_one() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     let server = Server::start(home, &["--data=kept", "--listen=127.0.0.1:0", "--seal=shamir"], "kv get");
@@ -420,6 +420,6 @@ fn holders_of_shares_get_a_root_token_together_or_one_by_one() {
 
     let wrong = generate(&[], &[shares[0], shares[1], "qrs="].join("\n"));
     assert!(!wrong.status.success());
-    assert!(told(generate(&["-status"], "")).contains("false"), "what failed is not left under way");
+    assert!(told(generate(&["-status"], "")).contains("false"), "a failed attempt is cancelled");
     server.stop();
 }

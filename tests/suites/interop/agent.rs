@@ -1,4 +1,4 @@
-//! `keyward agent` against a real server, and beside HashiCorp's agent.
+//! Tests `keyward agent` against a real server and compares it with HashiCorp's agent.
 
 mod lending;
 mod logins;
@@ -44,7 +44,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     suite::wait_for(what, WAIT_MAX, || holds().then_some(()));
 }
 
-/// A program in a folder of its own, with its output in the file `log`.
+/// A process in its own temporary directory, with its output in the file `log`.
 struct Process {
     folder: TempDir,
     child: Option<Child>,
@@ -93,13 +93,13 @@ impl Process {
         fs::metadata(self.path(name)).unwrap().mode() & 0o777
     }
 
-    /// Waits until the file has the text in it.
+    /// Waits until the file contains `text`.
     fn wait(&self, name: &str, text: &str) {
         let seen = suite::try_wait(WAIT_MAX, || self.read(name).contains(text).then_some(()));
         assert!(seen.is_some(), "no {text:?} in {name}: {:?}\n{}", self.read(name), self.read("log"));
     }
 
-    /// The rest of the log's line that has the text.
+    /// Waits for a log line containing `text` and returns the rest of that line.
     fn logged_after(&self, text: &str) -> String {
         let rest = || Some(self.read("log").split_once(text)?.1.split_once('\n')?.0.to_owned());
         self.wait("log", text);

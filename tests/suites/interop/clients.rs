@@ -1,4 +1,5 @@
-//! Clients of others, unmodified: hvac with its own suite, OpenBao's Go client, node-vault, Terraform and HashiCorp's agent.
+//! Unmodified third-party clients: hvac with its own suite, OpenBao's Go client, node-vault, Terraform and HashiCorp's
+//! agent.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use keyward_tests::server::{ROOT, Server, binary};
 use keyward_tests::suite;
 use serde_json::json;
 
-/// How long the agent may take until a file has what it is to have. It looks every second.
+/// Timeout for the agent to render the expected contents. It polls every second.
 const RENDERED_MAX: Duration = Duration::from_secs(60);
 
 #[test]
@@ -19,9 +20,9 @@ fn hvac() {
     run(Command::new(python).arg("-B").arg(suite::data("clients/hvac_flow.py")));
 }
 
-/// The same for secrets that stand in another store: its mount has the place of the one that hvac uses.
+/// The same flow with the `secret` mount backed by an external store.
 #[test]
-fn hvac_before_another_store() {
+fn hvac_with_external_store() {
     let Some(python) = python() else { return };
     let (store, server) = (Server::dev(), Server::dev());
     server.client().delete("sys/mounts/secret").expect(204);
@@ -93,7 +94,8 @@ fn go() {
     run(&mut Command::new(program));
 }
 
-/// Whoever revokes an agent's token and leaves it another one has its files followed up: it logs in anew.
+/// When its token is revoked and the token file holds a new one, the agent logs in again and continues to update its
+/// files.
 #[test]
 fn vault_agent_logs_in_anew() {
     let Some(vault) = prerequisite::program("vault") else { return };
@@ -124,7 +126,7 @@ fn vault_agent_logs_in_anew() {
     await_word(&file("word"), "two");
 }
 
-/// A machine gets its secret id in a wrapping, which the agent opens, and has a file that follows the versions of a secret.
+/// The agent unwraps a response-wrapped secret ID, then updates a file as the secret gets new versions.
 #[test]
 fn vault_agent_logs_in_by_approle() {
     let Some(vault) = prerequisite::program("vault") else { return };
@@ -156,11 +158,11 @@ fn vault_agent_logs_in_by_approle() {
 
 fn await_word(file: &Path, word: &str) {
     let is_there = || std::fs::read_to_string(file).is_ok_and(|text| text == word).then_some(());
-    let ((), took) = suite::wait_for(&format!("the agent's file says {word}"), RENDERED_MAX, is_there);
+    let ((), took) = suite::wait_for(&format!("the agent's file contains {word}"), RENDERED_MAX, is_there);
     eprintln!("vault agent: `{word}` after {took:?}");
 }
 
-/// An agent that logs in by `method` and keeps a word of the secret `app` in a file.
+/// Configuration for an agent that logs in with `method` and renders the key `word` of the secret `app` to a file.
 fn agent_config(server: &Server, method: &str, word: &Path) -> String {
     format!(
         r#"vault {{ address = {:?} }}
@@ -208,11 +210,11 @@ fn run_against(server: &Server, client: &mut Command) {
     let output = client.output().unwrap_or_else(|error| panic!("{client:?}: {error}"));
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{client:?} failed:\n{said}");
-    assert!(said.contains("passed, 0 failed"), "{client:?} did not come to its end:\n{said}");
+    assert!(said.contains("passed, 0 failed"), "{client:?} did not finish:\n{said}");
     eprintln!("{said}");
 }
 
-/// Runs one file of a folder of `tests/clients`, with the harness of the log-ins at hand.
+/// Runs one Python test module from a subdirectory of `tests/clients`, with the login harness on `PYTHONPATH`.
 fn unittest(folder: &str, module: &str) {
     let Some(mut command) = python().map(Command::new) else { return };
     command.args(["-B", "-m", "unittest", module]).current_dir(suite::data("clients").join(folder));

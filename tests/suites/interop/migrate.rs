@@ -1,5 +1,5 @@
-//! Secrets that stand in another store come to stand here, while they are used: killed in the middle, gone on with, switched, taken
-//! back. Another Keyward plays OpenBao, and HashiCorp Vault plays itself where there is one.
+//! Live migration from an external store: killed midway, resumed, switched over and rolled back. A second Keyward acts
+//! as OpenBao; HashiCorp Vault is used if it is installed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,25 +13,25 @@ use keyward_tests::server::{ROOT, Server};
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
-/// Secrets in the store. Enough that a copy of them is cut off in the middle.
+/// Number of secrets in the store, large enough for the copy to be interrupted midway.
 const SECRETS: u64 = 900;
-/// How long a step may take. It takes seconds; the rest is for a busy machine.
+/// Timeout for one step. A step takes seconds; the rest is headroom for a busy machine.
 const STEP_MAX: Duration = Duration::from_secs(120);
 const MIGRATION: &str = "sys/mounts/legacy/migration";
 
 #[test]
-fn out_of_openbao_and_back() {
+fn migrates_from_openbao_and_back() {
     let store = Server::dev();
     moves_in("openbao", &mut store.client(), &json!({ "address": store.address, "mount": "secret", "token": ROOT }));
 }
 
 #[test]
-fn out_of_hashicorp_vault_and_back() {
+fn migrates_from_hashicorp_vault_and_back() {
     let Some(store) = Vault::start() else { return };
     let mut client = store.client();
     client.post("sys/mounts/secret", &json!({ "type": "kv-v2" })).expect(204);
     let upgraded = || (client.get("secret/config").status == 200).then_some(());
-    suite::wait_for("the engine of Vault is ready", STEP_MAX, upgraded);
+    suite::wait_for("Vault's KV engine is ready", STEP_MAX, upgraded);
     let place = json!({ "address": store.address, "mount": "secret", "token": store.root });
     moves_in("hashicorp", &mut client, &place);
 }
@@ -52,7 +52,7 @@ fn moves_in(kind: &str, store: &mut Client, place: &Value) {
     begin(&mut client, "copy");
     let cut = || Some(state(&mut client)).filter(|state| state["secrets"].as_u64() > Some(0));
     let (cut, _) = suite::wait_for("some secrets are copied", STEP_MAX, cut);
-    assert_eq!(cut["state"], "copying", "there were too few of them");
+    assert_eq!(cut["state"], "copying", "too few secrets to interrupt the copy");
     keyward.kill();
     let keyward = Server::durable(&data);
     let mut client = keyward.client().with_token(&root);
@@ -107,14 +107,14 @@ fn state(client: &mut Client) -> Value {
     client.get(MIGRATION).expect(200).json()["data"].clone()
 }
 
-/// What came of the step that was begun.
+/// Waits for the running step to finish and returns the migration state.
 fn done(client: &mut Client) -> Value {
     let is_work = |state: &Value| state["state"].as_str().is_some_and(|state| state.ends_with("ing"));
     let look = || Some(state(client)).filter(|state| !is_work(state));
     suite::wait_for("the step is done", STEP_MAX, look).0
 }
 
-/// Writes secrets of the mount, one after the other, for as long as it lives.
+/// Background thread that writes secrets to the mount sequentially until stopped.
 struct Writer {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<BTreeMap<String, u64>>,
@@ -142,9 +142,9 @@ impl Writer {
         Self { stop, thread }
     }
 
-    /// How many versions of which secrets it wrote.
+    /// Stops the writer and returns the number of versions written per path.
     fn stop(self) -> BTreeMap<String, u64> {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("every write is answered")
+        self.thread.join().expect("every write succeeds")
     }
 }

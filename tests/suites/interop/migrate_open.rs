@@ -1,4 +1,4 @@
-//! `keyward migrate open` with snapshots of a real HashiCorp Vault, which is also the judge of what must be there afterwards.
+//! `keyward migrate open` with snapshots of a real HashiCorp Vault, whose API also provides the expected results.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_new_server_takes_the_place_of_a_vault_and_its_clients_go_on() {
+fn new_server_replaces_vault_and_clients_continue_working() {
     let Some(mut vault) = Vault::raft() else { return };
     let held = filled::fill(&vault);
     let (snapshot, keys, folder) = (vault.snapshot(), vault.keys[1..].join("\n"), tempfile::tempdir().unwrap());
@@ -93,12 +93,12 @@ fn a_new_server_takes_the_place_of_a_vault_and_its_clients_go_on() {
         let look =
             |client: &mut Client| client.post("auth/token/lookup", &json!({ "token": token })).expect(200).json();
         let (mut there, here) = (look(&mut theirs), look(&mut root));
-        // The root token stayed behind, and with it the tie to its children.
+        // The root token is not imported, so its children become orphans.
         there["data"]["orphan"] = (token != &held.child).into();
         agree("a token", &there["data"], &here["data"]);
     }
 
-    // Keyward at Vault's address.
+    // Restart Keyward at Vault's address.
     vault.stop();
     let log = String::from_utf8(keyward.output()).unwrap() + &opened.out + &opened.err + &plan.out;
     assert!(vault.keys.iter().chain(tokens).all(|secret| !log.contains(secret)));
@@ -130,7 +130,7 @@ fn a_new_server_takes_the_place_of_a_vault_and_its_clients_go_on() {
     assert_eq!(root.get("secret/data/app/db?version=2").json()["data"]["data"]["password"], "db-2");
     assert_eq!(root.post("secret/data/app/db", &json!({ "data": {} })).json()["data"]["version"], 4);
 
-    // Nothing that was used up or revoked here comes back.
+    // A second import restores nothing that was used up or revoked in Keyward.
     let again = open(&vault.address, &root, &snapshot, &keys, &["-without-mfa", "-format=json"]).succeeds().json();
     assert!(again["counts"].as_object().unwrap().values().all(|row| row["new"] == 0 && row["updated"] == 0), "{again}");
     assert_eq!(again["counts"]["userpass_users"]["same"], 2);
@@ -181,7 +181,7 @@ fn templated_policies_decide_as_they_did_in_vault() {
 }
 
 #[test]
-fn a_later_snapshot_brings_what_changed_there_and_leaves_what_changed_here() {
+fn later_snapshot_imports_vault_changes_and_preserves_local_ones() {
     let Some(vault) = Vault::raft() else { return };
     let (mut theirs, keys) = (vault.client(), vault.keys[..2].join("\r\n"));
     kv2(&mut theirs, "secret");
@@ -201,7 +201,7 @@ fn a_later_snapshot_brings_what_changed_there_and_leaves_what_changed_here() {
     let [stays, revoked] = [(); 2].map(|()| token(json!({ "policies": ["app"] })));
     let first = vault.snapshot();
 
-    // A cluster that is in use, by way of a node that does not lead.
+    // Import into a cluster that already has data, through a follower.
     let cluster = Cluster::start(3);
     let follower = cluster.others(&[cluster.await_leader(&[0, 1, 2]).0])[0];
     let (address, mut ours) = (&cluster.server(follower).address, cluster.client(follower));
@@ -263,7 +263,7 @@ fn a_later_snapshot_brings_what_changed_there_and_leaves_what_changed_here() {
 }
 
 #[test]
-fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
+fn name_collisions_do_not_grant_permissions() {
     let Some(mut vault) = Vault::start() else { return };
     let (keyward, key) = (Server::dev(), vault.keys[0].clone());
     let (address, mut ours, mut theirs) = (&keyward.address, keyward.client(), vault.client());
@@ -291,12 +291,12 @@ fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
     vault.restart();
     vault.unseal();
     let mut theirs = vault.client();
-    // Who logs in for the first time on both sides is one person, and is disabled as one.
+    // A user whose first login happens on both sides maps to one entity, so disabling it in Vault disables it here.
     let log_in =
         |client: &Client| client.without_token().post("auth/userpass/login/ann", &json!({ "password": PASSWORD }));
     let [there, here] = [&theirs, &ours].map(|client| log_in(client).expect(200).json()["auth"].take());
     theirs.post(&format!("identity/entity/id/{}", there["entity_id"].as_str().unwrap()), &json!({ "disabled": true }));
-    // A mount that was made anew at its path takes the place of the one before.
+    // A mount re-created at the same path replaces the earlier one.
     theirs.delete("sys/mounts/old").expect(204);
     theirs.post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
     theirs.post("old/b", &json!({ "b": 1 })).expect(204);
@@ -309,7 +309,7 @@ fn nobody_gets_rights_by_a_name_that_is_in_use_here() {
 }
 
 #[test]
-fn a_folder_is_opened_and_a_run_that_was_killed_goes_on() {
+fn imports_a_data_directory_and_resumes_after_a_kill() {
     const SECRETS: usize = 400;
     let Some(mut vault) = Vault::start() else { return };
     let mut theirs = vault.client();
@@ -325,13 +325,13 @@ fn a_folder_is_opened_and_a_run_that_was_killed_goes_on() {
     let keyward = Server::durable(folder.path());
     let nobody = keyward.client();
     open(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-field=complete"]).fails("operator init");
-    // The root token is out before the secrets go in: a kill does not lose it.
+    // The root token is printed before the secrets are imported, so a kill does not lose it.
     let mut cut = begin(&keyward.address, &nobody, &vault.data(), &vault.keys[0], &["-format=json"]);
     let mut lines = BufReader::new(cut.stdout.take().unwrap()).lines().map(Result::unwrap);
     let root = lines.find(|line| line.contains("root_token") || line.contains("complete")).unwrap();
-    assert!(root.contains("root_token"), "the keys come after the result");
+    assert!(root.contains("root_token"), "the keys must be printed before the result");
     let mut ours = nobody.with_token(root.split('"').nth(3).unwrap());
-    suite::wait_for("some secrets are here", WAIT_MAX, || {
+    suite::wait_for("some secrets are imported", WAIT_MAX, || {
         (ours.list("secret/metadata/many").status == 200).then_some(())
     });
     cut.kill().unwrap();
@@ -348,7 +348,7 @@ fn a_folder_is_opened_and_a_run_that_was_killed_goes_on() {
 }
 
 #[test]
-fn a_transit_seal_is_opened_with_its_server_and_bad_input_changes_nothing() {
+fn transit_seal_opens_and_bad_input_changes_nothing() {
     let Some(transit) = Vault::raft() else { return };
     let vault = Vault::sealed_by(&transit);
     kv2(&mut vault.client(), "old");
@@ -414,7 +414,7 @@ fn begin(address: &str, client: &Client, file: &Path, input: &str, flags: &[&str
         .env("HOME", suite::scratch_dir("home"));
     command.args(["migrate", "open", "-unseal-keys=-"]).args(flags).arg(file);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    // It may have ended before it reads.
+    // The command may exit before reading its input.
     child.stdin.take().unwrap().write_all(input.as_bytes()).ok();
     child
 }
@@ -434,7 +434,7 @@ fn remarks(report: &Value, kind: &str) -> Vec<String> {
     names
 }
 
-/// Every member that both answers have is the same. Nothing, an empty list and an empty object count as the same.
+/// Asserts that the fields present in both responses are equal. Null, an empty list and an empty object count as equal.
 fn agree(path: &str, there: &Value, here: &Value) {
     const OTHER: [&str; 5] = ["ttl", "client_id", "last_update_time", "modify_index", "mount_type"];
     let is_nothing = |value: &Value| [Value::Null, json!([]), json!({})].contains(value);
@@ -444,7 +444,7 @@ fn agree(path: &str, there: &Value, here: &Value) {
             let shared: Vec<_> =
                 there.iter().filter_map(|(name, there)| Some((name, there, here.get(name)?))).collect();
             assert!(!shared.is_empty(), "{path}: {there:?} {here:?}");
-            // A role shows a deprecated setting here only under the name of its successor.
+            // Keyward reports a deprecated role setting only under its replacement's name.
             let counts = |name: &str| !OTHER.contains(&name) && !here.contains_key(&format!("token_{name}"));
             for (name, there, here) in shared.into_iter().filter(|(name, ..)| counts(name)) {
                 agree(&format!("{path} {name}"), there, here);
@@ -463,7 +463,7 @@ fn agree(path: &str, there: &Value, here: &Value) {
 
 fn kv2(client: &mut Client, path: &str) {
     client.post(&format!("sys/mounts/{path}"), &json!({ "type": "kv-v2" })).expect(204);
-    suite::wait_for("KV 2 serves", WAIT_MAX, || (client.get(&format!("{path}/config")).status == 200).then_some(()));
+    suite::wait_for("the KV v2 mount is ready", WAIT_MAX, || (client.get(&format!("{path}/config")).status == 200).then_some(()));
 }
 
 fn write(client: &mut Client, path: &str, value: &str) {

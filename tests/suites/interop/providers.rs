@@ -1,5 +1,5 @@
-//! One contract for whoever keeps the secrets of a mount: this server, another one, HashiCorp Vault, or files. Each passes the same
-//! exchanges on the paths that Vault's clients know, and says what it can.
+//! Contract tests for the providers that can back a mount: this server, another Keyward, HashiCorp Vault, or files.
+//! Each must pass the same exchanges on Vault's KV paths, and reject the operations it does not support.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -11,13 +11,13 @@ use keyward_tests::suite;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// What a client waits at most for an error, whatever a store does.
+/// Longest a client may wait for an error, however the store fails.
 const ERROR_WITHIN: Duration = Duration::from_secs(5);
 
-/// Verb, path below the mount, body, status, and what the answer says: at which place which value.
+/// Method, path below the mount, body, expected status, and expected values by JSON pointer.
 type Exchange = (&'static str, &'static str, Value, u16, Vec<(&'static str, Value)>);
 
-/// What all can do whose secrets have versions. `app/seed` is there with one version.
+/// Reads that every versioned provider supports. `app/seed` must exist with one version.
 fn reads() -> Vec<Exchange> {
     let value = || json!({ "value": "hunter2" });
     vec![
@@ -41,7 +41,7 @@ fn reads() -> Vec<Exchange> {
     ]
 }
 
-/// What those can do that take changes.
+/// Exchanges for writable providers.
 fn changes() -> Vec<Exchange> {
     let write = |data: Value, cas: Value| json!({ "data": data, "options": { "cas": cas } });
     let gone = || vec![("/data/data", Value::Null), ("/data/metadata/destroyed", json!(false))];
@@ -99,7 +99,7 @@ fn plain() -> Vec<Exchange> {
     ]
 }
 
-/// Goes through the exchanges at a mount and comes back with what was otherwise.
+/// Runs the exchanges against a mount and returns the mismatches.
 fn differences(client: &mut Client, mount: &str, exchanges: &[Exchange]) -> Vec<String> {
     let mut found = Vec::new();
     for (verb, path, body, status, says) in exchanges {
@@ -122,7 +122,7 @@ fn differences(client: &mut Client, mount: &str, exchanges: &[Exchange]) -> Vec<
     found
 }
 
-/// A server that may read the files of this folder, its client, and that folder.
+/// Starts a server that may read files from a temporary directory. Returns the server, its client and the directory.
 fn keyward() -> (Server, Client, TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let files = folder.path().join("files");
@@ -138,7 +138,7 @@ fn keyward() -> (Server, Client, TempDir) {
     (server, client, folder)
 }
 
-/// Makes an AppRole for Keyward at a store, which may do what it needs at these mounts and nothing else.
+/// Creates an AppRole for Keyward in a store, with access to these mounts only.
 fn role(mut store: Client, mounts: &[&str]) -> Value {
     let all = r#"capabilities = ["create", "read", "update", "patch", "delete", "list"]"#;
     let policy: String = mounts.iter().map(|mount| format!("path \"{mount}/*\" {{ {all} }}\n")).collect();
@@ -150,7 +150,7 @@ fn role(mut store: Client, mounts: &[&str]) -> Value {
     json!({ "role_id": role_id, "secret_id": made["data"]["secret_id"] })
 }
 
-/// Enables a mount for a KV engine of a store.
+/// Enables a mount backed by a KV engine of an external store.
 fn enable(client: &mut Client, kind: &str, mount: &str, address: &str, there: &str, login: &Value) {
     let mut store = login.clone();
     store["address"] = json!(address);
@@ -158,19 +158,19 @@ fn enable(client: &mut Client, kind: &str, mount: &str, address: &str, there: &s
     client.post(&format!("sys/mounts/{mount}"), &json!({ "type": kind, "store": store })).expect(204);
 }
 
-/// Enables KV engines of both versions, and writes what is read first.
+/// Enables KV engines of both versions and writes the seed secret.
 fn engines(client: &mut Client) {
     client.post("sys/mounts/two", &json!({ "type": "kv", "options": { "version": "2" } })).expect(204);
     client.post("sys/mounts/one", &json!({ "type": "kv", "options": { "version": "1" } })).expect(204);
     let seed = json!({ "data": { "value": "hunter2" } });
-    // Vault makes a new engine ready in the background.
-    suite::wait_for("the engine takes a write", Duration::from_secs(10), || {
+    // Vault initialises a new engine in the background.
+    suite::wait_for("the engine accepts a write", Duration::from_secs(10), || {
         (client.post("two/data/app/seed", &seed).status == 200).then_some(())
     });
 }
 
 #[test]
-fn every_provider_keeps_the_contract() {
+fn every_provider_meets_the_contract() {
     let (server, mut client, _folder) = keyward();
     engines(&mut client);
     let other = Server::dev();
@@ -217,7 +217,7 @@ fn every_provider_keeps_the_contract() {
     drop(server);
 }
 
-/// An answer, which must come in time.
+/// Sends a request and asserts that the response arrives within [`ERROR_WITHIN`].
 #[track_caller]
 fn in_time(ask: impl FnOnce() -> Response) -> Response {
     let begun = Instant::now();
@@ -227,7 +227,7 @@ fn in_time(ask: impl FnOnce() -> Response) -> Response {
 }
 
 #[test]
-fn a_store_that_fails_is_told_in_time_and_others_do_not_notice() {
+fn store_failure_is_reported_promptly_and_spares_other_mounts() {
     let Some(mut vault) = Vault::start() else { return };
     let server = Server::dev();
     let mut client = server.client();
@@ -271,14 +271,14 @@ fn a_store_that_fails_is_told_in_time_and_others_do_not_notice() {
         }
         // A read that queued behind the frozen store would take about as long as the request to the store.
         assert!(slowest < begun.elapsed() / 2, "a read of another mount took {slowest:?} of {:?}", begun.elapsed());
-        assert!(begun.elapsed() > Duration::from_secs(1), "the store was asked");
+        assert!(begun.elapsed() > Duration::from_secs(1), "the request reached the store");
         let answer = waiting.join().unwrap().expect(503);
         assert!(answer.text().contains("did not answer in time"), "{}", answer.text());
     });
     vault.freeze(false);
     recovers(&mut client);
 
-    // Its session has ended: the next request begins another one.
+    // Revoke Keyward's token in the store: the next request logs in again.
     let mut root = vault.client();
     for accessor in root.list("auth/token/accessors").expect(200).json()["data"]["keys"].as_array().unwrap() {
         let accessor = json!({ "accessor": accessor });
@@ -288,7 +288,7 @@ fn a_store_that_fails_is_told_in_time_and_others_do_not_notice() {
         }
     }
     read(&mut client).expect(200);
-    // Rights that are missing there are no matter of the caller's.
+    // Missing permissions in the store are not the caller's fault, so the status is 502.
     root.delete("sys/policies/acl/keyward").expect(204);
     assert!(read(&mut client).expect(502).text().contains("policies"));
     assert_eq!(client.token(), ROOT);

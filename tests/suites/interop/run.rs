@@ -92,7 +92,7 @@ fn put(server: &Server, path: &str, data: &Value) {
     server.client().put(&format!("secret/data/{path}"), &json!({"data": data})).expect(200);
 }
 
-/// `keyward run` with a shell script, in a folder that has the mappings as `keyward.env`.
+/// `keyward run` with a shell script, in a directory whose `keyward.env` holds the mappings.
 struct Run {
     process: Child,
     folder: TempDir,
@@ -126,7 +126,7 @@ impl Run {
     }
 
     fn end(&mut self) -> i32 {
-        suite::wait_for("the command ends", WAIT_MAX, || self.process.try_wait().unwrap()).0.code().unwrap()
+        suite::wait_for("the command exits", WAIT_MAX, || self.process.try_wait().unwrap()).0.code().unwrap()
     }
 }
 

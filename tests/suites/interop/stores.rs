@@ -1,5 +1,5 @@
-//! Secrets that stand in another store, for the clients of both: Keyward's command line and HashiCorp's. Another Keyward plays
-//! OpenBao, and HashiCorp Vault plays itself.
+//! Mounts backed by an external store, used through Keyward's CLI and HashiCorp's. A second Keyward acts as OpenBao;
+//! HashiCorp Vault is the real one.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -14,7 +14,7 @@ use keyward_tests::server::{ROOT, Server, binary};
 use keyward_tests::suite;
 use serde_json::{Value, json};
 
-/// How long Vault may take until it answers. It takes a second; the rest is for a busy machine.
+/// Timeout for Vault to start. It takes a second; the rest is headroom for a busy machine.
 const START_MAX: Duration = Duration::from_secs(60);
 
 #[test]
@@ -31,7 +31,7 @@ fn hashicorp_vault_behind_the_same_paths() {
 }
 
 #[test]
-fn each_node_of_a_cluster_asks_the_store() {
+fn every_cluster_node_queries_the_store() {
     let (store, cluster) = (Server::dev(), Cluster::start(3));
     let elsewhere = json!({ "address": store.address, "mount": "secret", "token": ROOT });
     cluster.client(0).post("sys/mounts/legacy", &json!({ "type": "openbao", "store": elsewhere })).expect(204);
@@ -50,7 +50,7 @@ fn each_node_of_a_cluster_asks_the_store() {
     }
 }
 
-/// What a team does whose secrets stand elsewhere.
+/// Runs a typical workflow against a mount backed by an external store.
 fn in_front_of(kind: &str, address: &str, store: &mut Client) {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -108,7 +108,7 @@ fn in_front_of(kind: &str, address: &str, store: &mut Client) {
     store.get("secret/data/app/db").expect(200);
 }
 
-/// An AppRole for Keyward: its id and a secret id.
+/// Creates an AppRole for Keyward and returns its role ID and a secret ID.
 fn role_at(store: &mut Client) -> (String, String) {
     let rules =
         "path \"secret/*\" { capabilities = [\"create\", \"read\", \"update\", \"patch\", \"delete\", \"list\"] }";
@@ -121,14 +121,14 @@ fn role_at(store: &mut Client) -> (String, String) {
     (text(&role, "role_id"), text(&secret, "secret_id"))
 }
 
-/// The audit records in a folder.
+/// Reads the audit records in a directory.
 fn records(folder: &Path) -> Vec<Value> {
     let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
     let texts = files.filter(|file| file.extension().is_some_and(|end| end == "jsonl")).map(suite::read);
     texts.flat_map(|text| text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect::<Vec<_>>()).collect()
 }
 
-/// Runs a client of Keyward's and gives what it printed; what it complained about, if it failed.
+/// Runs a CLI against Keyward. Returns its stdout, or its stderr as the error if it fails.
 fn command(
     program: &Path,
     address: &str,
@@ -153,7 +153,7 @@ fn command(
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// A development server of HashiCorp's. It is killed when this goes out of scope.
+/// A HashiCorp Vault dev server, killed on drop.
 struct Vault {
     child: Child,
     address: String,
@@ -174,7 +174,7 @@ impl Vault {
         };
         let client = Client::new(&vault.address, ROOT);
         let answers = || client.with_token(ROOT).try_call("GET", "secret/config", &[], None).ok();
-        suite::wait_for("Vault answers", START_MAX, || answers().filter(|answer| answer.status == 200));
+        suite::wait_for("Vault responds", START_MAX, || answers().filter(|answer| answer.status == 200));
         vault
     }
 }

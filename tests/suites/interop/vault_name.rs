@@ -12,7 +12,7 @@ use serde_json::Value;
 const LISTENER: &str = "listener \"tcp\" {\n address = \"127.0.0.1:0\"\n tls_disable = 1\n}\n";
 
 #[test]
-fn a_development_server_logs_its_user_in() {
+fn dev_server_logs_the_user_in() {
     for (name, product, flags, read) in [
         ("vault", "Vault", "-dev-kv-v1 -dev-root-token-id= -config=.", "read"),
         ("bao", "OpenBao", "-dev-tls -dev-tls-cert-dir=. -log-level=warn", "kv get"),
@@ -55,7 +55,7 @@ fn hcl_and_json_describe_the_same_server() {
 }
 
 #[test]
-fn what_cannot_be_honoured_safely_is_refused() {
+fn rejects_configuration_that_cannot_be_honoured_safely() {
     let mut shell = Shell::new("vault");
     shell.write("vault.db", "");
     let tls = |setting| format!("storage \"inmem\" {{}}\n{}", LISTENER.replace("tls_disable = 1", setting));
@@ -75,7 +75,7 @@ fn what_cannot_be_honoured_safely_is_refused() {
     }
 }
 
-/// A home and working folder with a link to the binary, and the server that was started there.
+/// A home and working directory with a symlink to the binary, and the server started in it.
 struct Shell {
     name: &'static str,
     home: tempfile::TempDir,
@@ -121,7 +121,7 @@ impl Shell {
         answer.pointer(pointer).and_then(Value::as_str).unwrap_or_else(|| panic!("{answer}")).to_owned()
     }
 
-    /// Starts a server in place of the last one, and returns its output; as an error if it ends.
+    /// Replaces the running server with a new one and returns its output, as an error if it exits.
     fn serve(&mut self, flags: &str) -> Result<String, String> {
         self.kill();
         let log = File::create(self.home.path().join("log")).unwrap();
@@ -131,7 +131,7 @@ impl Shell {
             (Some(_), log) => Some(Err(log)),
             (None, log) => log.contains("server started!").then_some(Ok(log)),
         };
-        let log = wait_for("the server starts or ends", Duration::from_secs(60), look).0?;
+        let log = wait_for("the server starts or exits", Duration::from_secs(60), look).0?;
         self.address = log.lines().find_map(|line| line.strip_prefix("Api Address: ")).unwrap().to_owned();
         Ok(log)
     }

@@ -1,4 +1,4 @@
-//! HashiCorp's `vault` command as an operator uses it: from a new server over a lost root token to the next one.
+//! Operator workflow with HashiCorp's `vault` CLI: initialise, rekey, revoke the root token and generate a new one.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -18,11 +18,11 @@ impl Vault {
         Some(Self { program, home: tempfile::tempdir().unwrap() })
     }
 
-    /// What it prints, without the newline at the end; its own words where it fails.
+    /// Runs `vault` and returns its trimmed stdout, or its stderr as the error if it fails.
     fn run(&self, server: &Server, token: &str, arguments: &[&str]) -> Result<String, String> {
         let mut command = Command::new(&self.program);
         command.env_clear().env("HOME", self.home.path()).env("VAULT_ADDR", &server.address).env("VAULT_TOKEN", token);
-        // The program is looked for on the path that the command has.
+        // The program is looked up on the command's own `PATH`.
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         let output = command.args(arguments).output().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
@@ -52,7 +52,7 @@ impl Vault {
         new
     }
 
-    /// Initialises a new server, replaces these keys, loses its root token, and gets another one with the new keys.
+    /// Initialises a new server, rekeys it, revokes its root token and generates another with the new keys.
     fn live_through(&self, data: &Path, more: &[&str], keys: impl FnOnce(&Value) -> Vec<String>) {
         let folder = data.to_string_lossy();
         let server = Server::start(&[&["--data", &*folder, "--listen", "127.0.0.1:0", "--plain"], more].concat());
@@ -90,14 +90,14 @@ fn texts(list: &Value) -> Vec<String> {
 }
 
 #[test]
-fn a_server_that_unseals_itself() {
+fn operator_workflow_with_auto_unseal() {
     let Some(vault) = Vault::find() else { return };
     let data = tempfile::tempdir().unwrap();
     vault.live_through(data.path(), &[], |made| texts(&made["recovery_keys_b64"]));
 }
 
 #[test]
-fn a_server_that_people_unseal() {
+fn operator_workflow_with_shamir_seal() {
     let Some(vault) = Vault::find() else { return };
     let data = tempfile::tempdir().unwrap();
     vault.live_through(data.path(), &["--seal", "shamir"], |made| texts(&made["unseal_keys_b64"]));

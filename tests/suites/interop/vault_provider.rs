@@ -12,7 +12,7 @@ use keyward_tests::prerequisite;
 use keyward_tests::reservation::Port;
 use serde_json::{Value, json};
 
-/// A development server of Vault's, which ends with this.
+/// A Vault dev server, killed on drop.
 struct Server {
     process: Child,
     address: String,
@@ -39,13 +39,13 @@ impl Server {
         let http = reqwest::Client::builder().no_proxy().build().unwrap();
         let server = Self { process, address: format!("http://{}", port.address()), http, _port: port };
         for _ in 0..600 {
-            // `secret/` is there last.
+            // `secret/` is the last mount to become ready.
             if server.try_admin("GET", "secret/config", &Value::Null).await.is_ok_and(|(status, _)| status == 200) {
                 return Some(server);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        panic!("Vault does not answer");
+        panic!("Vault did not start");
     }
 
     async fn try_admin(&self, method: &str, path: &str, body: &Value) -> reqwest::Result<(u16, Value)> {
@@ -66,7 +66,8 @@ impl Server {
         Vault::new(&settings, login, clock()).unwrap()
     }
 
-    /// A log-in for a role that may use everything below `secret/` but `secret/…/closed`.
+    /// Creates a role that may access everything below `secret/` except `secret/data/closed`, and returns its
+    /// credentials.
     async fn role(&self) -> Login {
         let policy = r#"path "secret/*" { capabilities = ["create", "read", "update", "patch", "delete", "list"] }
             path "secret/data/closed" { capabilities = ["deny"] }"#;
@@ -83,7 +84,7 @@ impl Server {
         }
     }
 
-    /// The accessors of all tokens that AppRole made.
+    /// The accessors of all tokens issued by AppRole.
     async fn sessions(&self) -> Vec<String> {
         let mut found = Vec::new();
         let accessors = self.admin("LIST", "auth/token/accessors", Value::Null).await;
@@ -110,7 +111,7 @@ fn entries(text: &str) -> SecretBytes {
 }
 
 #[tokio::test]
-async fn version_2_does_all() {
+async fn kv2_supports_every_operation() {
     let Some(server) = Server::start().await else { return };
     let store = server.client("secret", root());
     assert_eq!(store.ask_engine().await, Ok(Engine::V2));
@@ -167,7 +168,7 @@ async fn version_2_does_all() {
 }
 
 #[tokio::test]
-async fn version_1_keeps_one_value() {
+async fn kv1_stores_a_single_value() {
     let Some(server) = Server::start().await else { return };
     server.admin("POST", "sys/mounts/old/kv", json!({ "type": "kv" })).await;
     server.admin("POST", "sys/mounts/transit", json!({ "type": "transit" })).await;
@@ -190,7 +191,7 @@ async fn version_1_keeps_one_value() {
 }
 
 #[tokio::test]
-async fn one_session_serves_all_and_is_begun_anew_once() {
+async fn concurrent_requests_share_one_login_and_one_relogin() {
     let Some(server) = Server::start().await else { return };
     let store = server.client("secret", server.role().await);
     let reads = |path: &'static str| {
@@ -210,15 +211,15 @@ async fn one_session_serves_all_and_is_begun_anew_once() {
     };
     assert_eq!(reads("none").await, [Fault::Absent]);
     let first = server.sessions().await;
-    assert_eq!(first.len(), 1, "one log-in for all");
+    assert_eq!(first.len(), 1, "all requests share one login");
 
     server.admin("POST", "auth/token/revoke-accessor", json!({ "accessor": first[0] })).await;
     assert_eq!(reads("none").await, [Fault::Absent]);
     let second = server.sessions().await;
-    assert!(second.len() == 1 && second != first, "one log-in for all: {first:?}, {second:?}");
+    assert!(second.len() == 1 && second != first, "all requests share one login: {first:?}, {second:?}");
 
     assert!(matches!(reads("closed").await[..], [Fault::Forbidden(_)]));
-    assert_eq!(server.sessions().await, second, "no log-in helps where rights are missing");
+    assert_eq!(server.sessions().await, second, "missing permissions must not trigger a new login");
     store.end_session().await;
     assert_eq!(server.sessions().await, <[String; 0]>::default());
 }

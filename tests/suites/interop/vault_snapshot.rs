@@ -1,4 +1,4 @@
-//! What a real Vault has stored is read from its snapshot as its API tells it.
+//! Checks that the data read from a real Vault's snapshot matches what its API returns.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use sha2::Sha256;
 
 #[test]
-fn a_snapshot_holds_what_the_api_tells() {
+fn snapshot_matches_the_api() {
     let Some(vault) = Vault::raft() else { return };
     let (filled, api) = (fill(&vault), &mut vault.client());
     rare_settings(&vault);
@@ -53,10 +53,10 @@ fn a_snapshot_holds_what_the_api_tells() {
 }
 
 #[test]
-fn a_folder_and_a_transit_seal_open() {
+fn opens_a_data_directory_and_a_transit_seal() {
     let Some(mut keeper) = Vault::start() else { return };
     let vault = Vault::sealed_by(&keeper);
-    // `a.b` and `a0` stand around the folder `a/` in the order of paths, and elsewhere in the order of file names.
+    // `a.b` and `a0` sort on either side of the folder `a/` by path, but differently by file name.
     let names = ["a", "a.b", "a/_b/c", "a0"];
     for server in [&keeper, &vault] {
         server.client().post("sys/mounts/old", &json!({ "type": "kv" })).expect(204);
@@ -93,10 +93,10 @@ fn a_folder_and_a_transit_seal_open() {
     assert!(matches!(Sealed::open(&keeper.data()), Err(Error::Entry { path, .. }) if path == "core/mounts"));
 }
 
-/// Snapshots of other releases and products, which cannot be made here. `KEYWARD_SNAPSHOTS` names a folder of folders, each with
-/// `vault.snap`, `unseal-keys.txt` and `expected.json`.
+/// Snapshots of other releases and products, which cannot be generated here. `KEYWARD_SNAPSHOTS` names a directory of
+/// directories, each with `vault.snap`, `unseal-keys.txt` and `expected.json`.
 #[test]
-fn samples_hold_what_is_expected() {
+fn sample_snapshots_match_expectations() {
     let Some(samples) = std::env::var_os("KEYWARD_SNAPSHOTS") else {
         return prerequisite::skip("snapshot-samples", "KEYWARD_SNAPSHOTS is not set");
     };
@@ -149,7 +149,7 @@ fn samples_hold_what_is_expected() {
     }
 }
 
-/// What a Vault can have, and Keyward has no place for or reaches over the network. The issuer is this Vault.
+/// Configures Vault features that Keyward does not support or that need network access. The OIDC issuer is this Vault.
 fn rare_settings(vault: &Vault) {
     let mut api = vault.client();
     let authority = data(&mut api, "pki/cert/ca")["certificate"].take();
@@ -339,7 +339,7 @@ fn credentials(snapshot: &Snapshot, api: &mut Client, filled: &Filled) {
 
     let [list] = exactly(snapshot.crls(mount(snapshot, "cert/")));
     assert_eq!(json!({ &list.serials[0]: {} }), data(api, &format!("auth/cert/crls/{}", list.name))["serials"]);
-    // The API never tells these two.
+    // The API never returns these two.
     let config = |path| object(&all(snapshot.definitions(mount(snapshot, path)))[0].body);
     assert_eq!(config("oidc/")["oidc_client_secret"], "client's secret");
     assert!(config("kubernetes/")["token_reviewer_jwt"].as_str().unwrap().ends_with(".c2lnbmF0dXJl"));
@@ -371,7 +371,7 @@ fn identities(snapshot: &Snapshot, api: &mut Client) {
     }
 }
 
-/// Each body, written to a new mount or under a new name, reads as what it was made from.
+/// Each definition, written to a new mount or under a new name, reads back the same as the original.
 fn definitions_make_the_same(snapshot: &Snapshot, api: &mut Client) {
     let mut count = 0;
     for mount in snapshot.auth_mounts() {
@@ -437,7 +437,7 @@ fn bad_files(file: &[u8]) {
         changed[at] ^= 0x10;
         assert!(matches!(read(&changed), Err(Error::Changed(_) | Error::Cut)), "{at}: {:?}", read(&changed));
     }
-    // Unpacked, only SHA256SUMS shows a change.
+    // In an uncompressed archive, only SHA256SUMS reveals a change.
     let mut tar = Vec::new();
     std::io::copy(&mut flate2::read::GzDecoder::new(file), &mut tar).unwrap();
     read(&tar).unwrap();
@@ -447,7 +447,7 @@ fn bad_files(file: &[u8]) {
     assert!(matches!(read(&tar), Err(Error::Changed("state.bin does not match SHA256SUMS"))));
 }
 
-/// Every field that was read is what the API tells. It leaves out some that are empty.
+/// Asserts that every field read from the snapshot matches the API response, which omits some empty fields.
 #[track_caller]
 fn agree(read: &Value, told: &Value) {
     for (name, value) in read.as_object().unwrap() {

@@ -1,4 +1,5 @@
-//! Forms of snapshots that no Vault here writes: OpenBao's, Vault Enterprise's, those of early releases, and files of others.
+//! Snapshot formats that the installed Vault does not write: OpenBao, Vault Enterprise, early releases, and files of
+//! other programs.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -32,7 +33,7 @@ fn openbao_has_an_entry_for_each_mount() {
 }
 
 #[test]
-fn what_cannot_be_read_is_refused_before_keys_are_asked_for() {
+fn unsupported_snapshot_is_rejected_before_keys_are_needed() {
     let with = |path: &str, value: &[u8]| {
         let mut forged = Forged::new(&[], &[]);
         forged.0.insert(path.to_owned(), value.to_vec());
@@ -46,7 +47,7 @@ fn what_cannot_be_read_is_refused_before_keys_are_asked_for() {
 }
 
 #[test]
-fn enterprise_without_wrapping_opens() {
+fn enterprise_snapshot_without_seal_wrap_opens() {
     let mut forged = Forged::new(&[], &[]);
     forged.json("sys/policy-egp/hours", &json!({ "Raw": "main = rule { true }" }));
     let keyring = forged.0.get_mut("core/keyring").unwrap();
@@ -91,7 +92,7 @@ fn template_settings_follow_the_product_and_its_version() {
 }
 
 #[test]
-fn files_of_others_are_named() {
+fn foreign_files_are_identified() {
     let tar = |name: &str, content: &str| archive::pack(&[(name.to_owned(), content.into())]);
     for (file, is) in [
         (Vec::new(), Foreign::Empty),
@@ -108,7 +109,7 @@ fn files_of_others_are_named() {
 }
 
 #[test]
-fn lengths_and_order_are_not_believed() {
+fn rejects_bad_lengths_and_entry_order() {
     assert!(matches!(read(&file_of(vec![0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])), Error::Changed(_)));
     let state = Forged::new(&[], &[]).state();
     assert!(matches!(read(&file_of(state.repeat(2))), Error::Changed("its entries are not in order")));
@@ -134,7 +135,7 @@ fn a_bad_entry_is_named_and_the_others_are_read() {
 }
 
 #[test]
-fn an_unfinished_upgrade_to_kv2_is_no_empty_mount() {
+fn unfinished_kv2_upgrade_is_an_error() {
     let mut forged = Forged::new(&["kv2"], &[]);
     forged.json("logical/kv2/not-moved-yet", &json!({}));
     let snapshot = forged.open().unwrap();
@@ -143,7 +144,7 @@ fn an_unfinished_upgrade_to_kv2_is_no_empty_mount() {
 }
 
 #[test]
-fn tokens_that_vault_would_refuse_are_marked() {
+fn tokens_that_vault_would_reject_are_marked_revoked() {
     let mut forged = Forged::new(&[], &[]);
     for (name, policy, uses, end) in [
         ("1-alive", "app", 0, Some("2030-01-01T00:00:00Z")),
@@ -163,7 +164,7 @@ fn tokens_that_vault_would_refuse_are_marked() {
 }
 
 #[test]
-fn restrictions_of_earlier_and_later_releases_are_kept() {
+fn restrictions_from_older_and_newer_releases_are_preserved() {
     let mut forged = Forged::new(&[], &["approle", "cert"]);
     let role = json!({ "role_id": "r", "hmac_key": "k", "bound_cidr_list": "10.0.0.0/8, ::1/128", "policies": ["old"], "period": 1_500_000_000 });
     forged.json("auth/approle/role/early", &role);

@@ -1,4 +1,4 @@
-//! vaultrs, a Rust client of others, unmodified: KV version 2, tokens, wrapping, system calls.
+//! The third-party Rust client vaultrs, unmodified: KV, tokens, response wrapping and `sys` endpoints.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -28,7 +28,7 @@ fn secret(pass: &str) -> Secret {
 fn refused<T: Debug>(result: Result<T, ClientError>, status: u16) {
     match result {
         Err(ClientError::APIError { code, .. }) if code == status => {}
-        other => panic!("{status} was due, {other:?} came"),
+        other => panic!("expected {status}, got {other:?}"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! A hyper server on its own thread that answers what a test laid out, and remembers what it was asked.
+//! A mock HTTP server on its own thread that returns registered responses and records requests.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ struct State {
     seen: Vec<(String, HeaderMap, Bytes)>,
 }
 
-/// A server that lives as long as the test.
+/// A mock server that stops when dropped.
 pub(crate) struct Responder {
     address: SocketAddr,
     state: Arc<Mutex<State>>,
@@ -53,25 +53,25 @@ impl Responder {
         Self { address, state, _stop: stop }
     }
 
-    /// Lays out an answer for `METHOD /path?query`. Null is an empty body.
+    /// Registers the response to `METHOD /path?query`. Null means an empty body.
     pub(crate) fn on(self, request: &str, status: u16, body: Value) -> Self {
         self.state.lock().unwrap().answers.insert(request.to_owned(), (status, body));
         self
     }
 
-    /// Has this field in the header of all answers.
+    /// Adds a header to every response.
     pub(crate) fn with_field(self, name: &'static str, value: &'static str) -> Self {
         self.state.lock().unwrap().fields.push((name, value));
         self
     }
 
-    /// The answer to every request that none was laid out for.
+    /// Sets the response to requests that have none registered.
     pub(crate) fn otherwise(self, status: u16, body: Value) -> Self {
         self.state.lock().unwrap().otherwise = Some((status, body));
         self
     }
 
-    /// How many requests began like this.
+    /// Counts the requests whose request line starts with `prefix`.
     pub(crate) fn count(&self, beginning: &str) -> usize {
         self.state.lock().unwrap().seen.iter().filter(|(line, ..)| line.starts_with(beginning)).count()
     }
@@ -86,36 +86,36 @@ impl Responder {
         self.run_at(home.path(), arguments, stdin, &[("KEYWARD_TOKEN", "test-token")])
     }
 
-    /// Runs the binary against this server with this home and these variables.
+    /// Runs the binary against this server with the given home directory and environment variables.
     pub(crate) fn run_at(&self, home: &Path, arguments: &[&str], stdin: &str, variables: &[(&str, &str)]) -> Run {
         let address = self.address();
         let variables: Vec<_> = variables.iter().copied().chain([("KEYWARD_ADDR", address.as_str())]).collect();
         Run::of(home, arguments, stdin, &variables)
     }
 
-    /// The JSON body of the newest such request.
+    /// The JSON body of the latest matching request.
     pub(crate) fn body(&self, request: &str) -> Value {
         serde_json::from_str(&self.raw_body(request)).unwrap()
     }
 
-    /// The body of the newest such request as text.
+    /// The body of the latest matching request, as text.
     pub(crate) fn raw_body(&self, request: &str) -> String {
         String::from_utf8(self.newest(request).1.to_vec()).unwrap()
     }
 
-    /// A header of the newest such request.
+    /// A header of the latest matching request.
     pub(crate) fn header_of(&self, request: &str, name: &str) -> String {
         self.newest(request).0[name].to_str().unwrap().to_owned()
     }
 
-    /// A header of all such requests, in the order in which they came.
+    /// A header of every matching request, in order of arrival.
     pub(crate) fn headers_of(&self, request: &str, name: &str) -> Vec<Option<String>> {
         let state = self.state.lock().unwrap();
         let such = state.seen.iter().filter(|(seen, ..)| seen == request);
         such.map(|(_, headers, _)| headers.get(name).map(|value| value.to_str().unwrap().to_owned())).collect()
     }
 
-    /// A header of the newest request of all.
+    /// A header of the latest request.
     pub(crate) fn header(&self, name: &str) -> Option<String> {
         let state = self.state.lock().unwrap();
         let (_, headers, _) = state.seen.last().unwrap();
@@ -134,7 +134,7 @@ async fn serve(listener: tokio::net::TcpListener, state: Arc<Mutex<State>>) {
         let state = Arc::clone(&state);
         tokio::spawn(async move {
             let service = service_fn(move |request| answer(request, Arc::clone(&state)));
-            // A client that leaves in the middle, or speaks TLS, is part of the tests.
+            // Some tests disconnect mid-request or speak TLS, so errors are expected.
             hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await.ok();
         });
     }
@@ -145,7 +145,7 @@ async fn answer(request: Request<Incoming>, state: Arc<Mutex<State>>) -> Result<
     let (head, body) = request.into_parts();
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let mut state = state.lock().unwrap();
-    let missing = (599, json!({"errors": [format!("no answer was laid out for {line}")]}));
+    let missing = (599, json!({"errors": [format!("no response is registered for {line}")]}));
     let laid_out = state.answers.get(&line).or(state.otherwise.as_ref()).cloned();
     let (status, answer) = laid_out.unwrap_or(missing);
     state.seen.push((line, head.headers, body));
@@ -155,7 +155,7 @@ async fn answer(request: Request<Incoming>, state: Arc<Mutex<State>>) -> Result<
     Ok(response.body(Full::from(text)).unwrap())
 }
 
-/// What a run of the binary came to.
+/// The exit code and output of one run of the binary.
 #[derive(Clone)]
 pub(crate) struct Run {
     pub(crate) code: i32,
@@ -164,7 +164,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// The binary with these arguments and no variables but these.
+    /// Builds a command for the binary, with only `HOME` and `variables` in its environment.
     pub(crate) fn command(home: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keyward"));
         command.args(arguments).env_clear().env("HOME", home).current_dir(home).envs(variables.iter().copied());
@@ -172,10 +172,10 @@ impl Run {
         command
     }
 
-    /// Runs it to its end.
+    /// Runs the binary to completion.
     pub(crate) fn of(home: &Path, arguments: &[&str], stdin: &str, variables: &[(&str, &str)]) -> Self {
         let mut child = Self::command(home, arguments, variables).spawn().unwrap();
-        // A command that reads no input may be gone already.
+        // A command that reads no input may have exited already.
         child.stdin.take().unwrap().write_all(stdin.as_bytes()).ok();
         let output = child.wait_with_output().unwrap();
         Self {
@@ -199,12 +199,12 @@ pub(crate) fn envelope(data: &Value) -> Value {
         "warnings": null, "auth": null})
 }
 
-/// The answer to the question which mount a path is on.
+/// The response to the preflight request that looks up a path's mount.
 pub(crate) fn preflight(mount: &str, version: &str) -> Value {
     envelope(&json!({"path": mount, "type": "kv", "options": {"version": version}}))
 }
 
-/// What a policy denies.
+/// Vault's "permission denied" error body.
 pub(crate) fn denied() -> Value {
     json!({"errors": ["1 error occurred:\n\t* permission denied\n\n"]})
 }

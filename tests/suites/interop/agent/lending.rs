@@ -1,4 +1,4 @@
-//! No response of the proxy holds the token that the agent lends.
+//! Proxy responses never contain the agent's auto-auth token.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -12,10 +12,10 @@ const LENDS: &str = r#"listener "tcp" { address = "127.0.0.1:0" tls_disable = tr
 cache {}
 api_proxy { use_auto_auth_token = true }"#;
 const WRAP: (&str, &str) = ("X-Vault-Wrap-TTL", "1m");
-/// The agent's token where the server is [`mock_server`].
+/// The agent's token in tests that use [`mock_server`].
 const MOCK_TOKEN: &str = "s.token-of-the-agent";
 
-/// An agent that lends `token`, and a client of it without a token.
+/// Starts an agent that adds `token` to proxied requests, and returns it with a client that has no token.
 fn lending(address: &str, token: &str) -> (Process, Client) {
     let agent = Process::with(&[("token", token)]).agent(address, &format!("{BY_TOKEN}\n{LENDS}"));
     let client = Client::new(&format!("http://{}", agent.logged_after("listening on ")), "");
@@ -32,7 +32,7 @@ fn token_of(server: &Server) -> String {
     text(&made.expect(200).json()["auth"]["client_token"])
 }
 
-/// The body of a response; of a wrapped one, what the server unwraps.
+/// The body of a response, unwrapped first if it is wrapped.
 fn unwrapped(server: &Server, response: &Response) -> String {
     let json: Value = serde_json::from_str(&response.text()).unwrap_or_default();
     match json["wrap_info"]["token"].as_str() {
@@ -42,7 +42,7 @@ fn unwrapped(server: &Server, response: &Response) -> String {
 }
 
 #[test]
-fn a_wrapped_response_does_not_hold_the_lent_token() {
+fn wrapped_response_does_not_contain_the_auto_auth_token() {
     let server = server();
     let token = token_of(&server);
     let (_agent, mut client) = lending(&server.address, &token);
@@ -76,7 +76,7 @@ fn other_responses_are_still_wrapped() {
 }
 
 #[test]
-fn another_spelling_of_the_path_does_not_reveal_the_lent_token() {
+fn path_variants_do_not_reveal_the_auto_auth_token() {
     let server = server();
     let token = token_of(&server);
     let (_agent, mut client) = lending(&server.address, &token);
@@ -100,7 +100,7 @@ fn another_spelling_of_the_path_does_not_reveal_the_lent_token() {
 }
 
 #[test]
-fn a_long_response_does_not_hold_the_lent_token() {
+fn long_response_does_not_contain_the_auto_auth_token() {
     let server = server();
     let token = token_of(&server);
     let (_agent, mut client) = lending(&server.address, &token);
@@ -136,12 +136,12 @@ fn mock_response(mut stream: &TcpStream) {
         _ => (400, head.clone()),
     };
     let headers = format!("Connection: close\r\nX-Echo: was {MOCK_TOKEN}\r\nContent-Length: {}", body.len());
-    // The agent hangs up on a response that is too long.
+    // The agent closes the connection if the response is too long.
     write!(stream, "HTTP/1.1 {status} Mock\r\n{headers}\r\n\r\n{body}").ok();
 }
 
 #[test]
-fn a_namespace_does_not_reveal_the_lent_token() {
+fn namespace_does_not_reveal_the_auto_auth_token() {
     let (_agent, mut client) = lending(&mock_server(), MOCK_TOKEN);
     for (namespace, path) in [("", "team/auth/token/lookup-self"), ("team/auth", "token/lookup-self")] {
         let namespace = ("X-Vault-Namespace", namespace);
@@ -151,7 +151,7 @@ fn a_namespace_does_not_reveal_the_lent_token() {
 }
 
 #[test]
-fn errors_and_headers_do_not_hold_the_lent_token() {
+fn errors_and_headers_do_not_contain_the_auto_auth_token() {
     let (_agent, mut client) = lending(&mock_server(), MOCK_TOKEN);
     for (method, path, status) in [
         ("GET", "secret/a", 400),

@@ -1,4 +1,4 @@
-//! Log-ins and the life of the token.
+//! Auto-auth logins and the token lifecycle.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,7 +7,7 @@ use keyward_tests::prerequisite;
 
 use super::*;
 
-/// Makes a role with these settings, and gives its id.
+/// Creates an AppRole role with these settings and returns its role ID.
 fn role(server: &Server, mut settings: Value) -> String {
     settings["token_policies"] = json!(["app"]);
     server.client().post("sys/auth/approle", &json!({"type": "approle"})).expect(204);
@@ -33,7 +33,7 @@ fn by_approle(more: &str) -> String {
     )
 }
 
-/// Revokes the agent's token, and waits for the next.
+/// Revokes the agent's token and waits for its replacement.
 fn revoke(server: &Server, agent: &Process, meanwhile: impl FnOnce()) {
     let token = agent.read("sink");
     server.client().post("auth/token/revoke", &json!({"token": token})).expect(204);
@@ -43,7 +43,7 @@ fn revoke(server: &Server, agent: &Process, meanwhile: impl FnOnce()) {
 }
 
 #[test]
-fn a_revoked_token_is_replaced_with_the_credentials_of_the_moment() {
+fn revoked_token_is_replaced_using_current_credentials() {
     let server = server();
     let role = role(&server, json!({"secret_id_num_uses": 2}));
     let agent = Process::with(&[("role", &format!("\u{feff}{role}\r\n"))]).agent(&server.address, &by_approle(""));
@@ -53,7 +53,7 @@ fn a_revoked_token_is_replaced_with_the_credentials_of_the_moment() {
     agent.wait("log", "the agent is ready");
     assert_eq!((agent.path("secret").exists(), agent.mode("sink")), (false, 0o640));
 
-    // The file is gone, and the secret id is remembered. Then it is used up.
+    // The file is deleted, but the agent has cached the secret ID. This login uses it up.
     revoke(&server, &agent, || ());
     revoke(&server, &agent, || {
         agent.wait("log", "invalid role or secret ID");
@@ -67,7 +67,7 @@ fn a_revoked_token_is_replaced_with_the_credentials_of_the_moment() {
 }
 
 #[test]
-fn a_token_is_renewed_and_replaced_before_its_greatest_lifetime() {
+fn token_is_renewed_and_replaced_before_its_max_ttl() {
     let server = server();
     let role = role(&server, json!({"token_ttl": 6, "token_max_ttl": 8}));
     let agent =
@@ -81,7 +81,7 @@ fn a_token_is_renewed_and_replaced_before_its_greatest_lifetime() {
 }
 
 #[test]
-fn a_wrapped_secret_id_is_opened_once_and_only_if_it_is_one() {
+fn wrapped_secret_id_is_unwrapped_once_after_checking_its_creation_path() {
     let server = server();
     let role = role(&server, json!({}));
     let wrapped = |path: &str, body: Value| {
@@ -165,7 +165,7 @@ fn every_method_logs_in_over_tls_under_every_name() {
         assert_eq!((agent.path("jwt").exists(), agent.path("pid").exists()), (method["type"] != "jwt", false));
     }
 
-    // A listener with TLS, which does not lend the agent's certificate.
+    // A TLS listener. Proxied requests must not present the agent's client certificate.
     run(
         openssl,
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout own-key -out own -subj /CN=agent -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",

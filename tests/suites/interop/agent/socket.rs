@@ -15,7 +15,7 @@ fn token(client: &mut Client, settings: &Value) -> String {
     text(&client.post("auth/token/create", settings).expect(200).json()["auth"]["client_token"])
 }
 
-/// An agent with the policy `app`, and a client of its TCP listener without a token.
+/// Starts an agent with the policy `app`, and returns it with a tokenless client of its TCP listener.
 fn agent(server: &Server, config: &str) -> (Process, Client) {
     let token = token(&mut server.client(), &json!({"policies": ["app"], "ttl": "1h"}));
     let agent = Process::with(&[("token", &token)]).agent(&server.address, &format!("{BY_TOKEN}\n{TCP}\n{config}"));
@@ -25,7 +25,7 @@ fn agent(server: &Server, config: &str) -> (Process, Client) {
 }
 
 #[test]
-fn a_socket_lends_the_token_without_giving_it_away() {
+fn listeners_use_the_auto_auth_token_without_revealing_it() {
     let server = server();
     let unix = r#"listener "unix" { address = "sock" socket_mode = "660" require_request_header = true }"#;
     let config = format!("{unix}\n{PASSWORD}\napi_proxy {{ use_auto_auth_token = true }}");
@@ -74,7 +74,7 @@ fn a_socket_lends_the_token_without_giving_it_away() {
 }
 
 #[test]
-fn the_cache_answers_in_an_outage_and_not_what_was_taken_back() {
+fn cache_serves_during_an_outage_except_revoked_access() {
     let mut server = server();
     for name in ["deleted", "second", "unread"] {
         put(&server, name, &json!({"a": "b"}));
@@ -113,7 +113,7 @@ fn the_cache_answers_in_an_outage_and_not_what_was_taken_back() {
     take_back(&revoked, "asks");
     revoked.get(DB).expect(403);
     denied.get(DB).expect(403);
-    // The agent has spent none of its uses.
+    // The agent has not consumed any of this token's uses.
     counted.get(DB).expect(200);
 
     server.kill();
@@ -136,12 +136,12 @@ fn the_cache_answers_in_an_outage_and_not_what_was_taken_back() {
 }
 
 #[test]
-fn the_cache_ends_with_its_time() {
+fn cache_entries_expire_after_max_stale() {
     let mut server = server();
     let (_agent, mut client) = agent(&server, "cache { use_auto_auth_token = true, max_stale = \"1s\" }");
     client.get(DB).expect(200);
     server.kill();
-    until("the answer is too old", || {
+    until("the cached response expires", || {
         let answer = client.get(DB);
         assert!(answer.status == 502 || answer.header("age") == Some("0"), "{}", answer.text());
         answer.status == 502
@@ -149,12 +149,12 @@ fn the_cache_ends_with_its_time() {
 }
 
 #[test]
-fn a_silent_server_is_an_outage_and_a_sealed_one_is_not() {
+fn unresponsive_server_is_an_outage_but_a_sealed_one_is_not() {
     let mut server = server();
     let (_agent, mut client) = agent(&server, "cache { use_auto_auth_token = true }");
     client.get(DB).expect(200);
     server.signal("STOP");
-    until("the server stands still", || server.state() == 'T');
+    until("the server process is stopped", || server.state() == 'T');
     assert_eq!(client.get(DB).expect(200).header("x-cache"), Some("HIT"));
     server.signal("CONT");
     server.client().put("sys/seal", &json!({})).expect(204);

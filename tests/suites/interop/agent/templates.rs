@@ -5,7 +5,7 @@ use keyward_tests::server::ROOT;
 
 use super::*;
 
-/// Forms that people use, one file each.
+/// Common template patterns, each rendered to its own file.
 const FORMS: &[&str] = &[
     r#"{{ with secret "secret/data/app/db" }}{{ .Data.data.user }}:{{ .Data.data.password }}@{{ .Data.data.port }}{{ end }}"#,
     "{{- with secret \"/secret/app/db\" -}}\n  {{/* all */ -}}\n{{ range $k, $v := .Data.data }}{{ $k | toUpper }}={{ $v }}\n{{ end }}\n{{- end }}\n",
@@ -29,7 +29,7 @@ const FORMS: &[&str] = &[
 ];
 
 #[test]
-fn templates_give_what_hashicorps_agent_gives() {
+fn templates_render_like_hashicorps_agent() {
     let Some(vault) = prerequisite::program("vault") else { return };
     let server = server();
     put(&server, "app/db", &json!({"password": "old"}));
@@ -68,7 +68,7 @@ fn templates_give_what_hashicorps_agent_gives() {
 }
 
 #[test]
-fn files_follow_a_new_version_and_outlast_errors() {
+fn files_are_updated_on_new_versions_and_survive_errors() {
     let server = server();
     let config = format!(
         r#"{BY_TOKEN}
@@ -108,7 +108,7 @@ fn files_follow_a_new_version_and_outlast_errors() {
     agent.wait("log", "deep/er/env is not updated: the template prints a key that is missing");
     server.client().delete("secret/data/db").expect(204);
     agent.wait("log", "deep/er/env is not updated: secret: no value found at `secret/data/db`");
-    // One template's trouble is not another's.
+    // A failing template does not block the others.
     put(&server, "other", &json!({"a": "b"}));
     agent.wait("names", "[db other]");
     put(&server, "db", &json!({"password": "hunter2", "unused": 1}));
@@ -121,7 +121,7 @@ fn files_follow_a_new_version_and_outlast_errors() {
 }
 
 #[test]
-fn without_events_files_follow_by_polling_and_by_hangup() {
+fn without_events_files_are_updated_by_polling_and_sighup() {
     let server = server();
     let deaf = json!({"policy": r#"path "events" { capabilities = ["deny"] }"#});
     server.client().put("sys/policies/acl/deaf", &deaf).expect(204);
@@ -141,7 +141,7 @@ fn without_events_files_follow_by_polling_and_by_hangup() {
 }
 
 #[test]
-fn a_run_that_ends_says_whether_it_worked() {
+fn exit_after_auth_reports_template_failures() {
     let server = server();
     let start = format!(
         "{BY_TOKEN}\nexit_after_auth = true\ntemplate_config {{ exit_on_retry_failure = true }}\nvault {{ retry {{ num_retries = 1 }} }}"
@@ -170,7 +170,7 @@ fn a_run_that_ends_says_whether_it_worked() {
 }
 
 #[test]
-fn the_agent_starts_before_the_server_and_goes_on_after_its_restart() {
+fn agent_waits_for_the_server_and_survives_its_restart() {
     let data = tempfile::tempdir().unwrap();
     let mut server = Server::durable(data.path());
     let root = server.initialise();
