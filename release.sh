@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds what is released into `target/released`: the binary, its static copy, the Debian package, the build context of the
+# Builds the release artefacts in `target/released`: the binary, its static copy, the Debian package, the build context of the
 # container image (and the image, if buildah is installed), and their checksums. Takes 20 minutes or more on two cores.
 #
-# The binary is built twice, the second time with the profile of the first under load, and optimised across crates;
+# The binary is built twice, the second time with a profile recorded from the first under load, and with link-time optimisation;
 # docs/internals/performance.md says how much faster that is than `cargo build --release`.
 #
 # Needs llvm-profdata of the LLVM that rustc was built with: `rustup component add llvm-tools`, or the system's package.
@@ -27,19 +27,19 @@ profdata() {
     return 1
 }
 
-# With `--target`, so that the flags are for the program alone and not for what runs while it is built.
-# $1 are the flags, the rest is what runs Cargo.
+# Passes `--target` so that the flags apply only to the program, not to build scripts and proc macros.
+# $1 holds the rustc flags; the remaining arguments are the command that runs Cargo.
 build() {
     CARGO_PROFILE_RELEASE_LTO=thin CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 CARGO_ENCODED_RUSTFLAGS="$1" \
         "${@:2}" build --release --target "$host" --target-dir "$work" -p keyward-cli --bin keyward
 }
 
-# The instrumented binary, as somebody who has nothing yet: a server notes for its user where it listens.
+# Runs the instrumented binary with a temporary HOME, because a server records its address there.
 keyward() {
     HOME="$stage" "$built" "$@"
 }
 
-# Starts node $1 of three, with what it is told beside the file $2, and waits until it says where it listens.
+# Starts node $1 of three, with stdin from the file $2 and the remaining arguments as flags, and waits until it listens.
 node() {
     local name="$1" input="$2"
     shift 2
@@ -58,7 +58,7 @@ stop() {
     nodes=()
 }
 
-# What a server does all day: reads and writes of few clients and of many, on one node and on three.
+# A typical workload: reads and writes from few and from many clients, on one node and on three.
 load() {
     node a /dev/null
     export KEYWARD_ADDR="https://127.0.0.1:$port" KEYWARD_CACERT="$stage/a/tls/ca.pem"
@@ -73,7 +73,7 @@ load() {
             [ "$(keyward operator members -format=json | grep -c '"role": *"voter"')" = "${#nodes[@]}" ] && continue 2
             sleep 0.5
         done
-        echo "node $name did not get its vote" >&2
+        echo "node $name did not become a voter" >&2
         return 1
     done
     local others="https://127.0.0.1:$((port + 10)),https://127.0.0.1:$((port + 20))"
@@ -84,7 +84,7 @@ tool="$(profdata)"
 mkdir -p "$work"
 stage="$(mktemp -d "$work/stage.XXXXXX")"
 nodes=()
-port="${KEYWARD_PORT:-28200}" # and the 21 after it
+port="${KEYWARD_PORT:-28200}" # the next 21 ports are used too
 trap 'stop; rm -rf "$stage"' EXIT
 
 rm -rf "$work/profile"

@@ -1,4 +1,4 @@
-# Three Keyward nodes that become one cluster. docs/operate/kubernetes.md has the steps.
+# Three Keyward nodes that form one cluster. docs/operate/kubernetes.md has the steps.
 # Set the image below, and create the Secret `keyward-keys`: the pods wait for it.
 apiVersion: v1
 kind: Namespace
@@ -12,7 +12,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {name: keyward, namespace: keyward}
 ---
-# For log-ins of service accounts: Keyward asks the API server about their tokens.
+# For service account logins: Keyward has the API server review their tokens.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: keyward-token-review}
@@ -33,7 +33,7 @@ kind: ConfigMap
 metadata: {name: keyward, namespace: keyward}
 data:
   keyward.toml: |
-    # Below the root of the volume, which belongs to root and may hold lost+found.
+    # A subdirectory, because the volume's top level is owned by root and may contain lost+found.
     data = "/var/lib/keyward/data"
 
     [listen]
@@ -46,7 +46,7 @@ data:
       "keyward-1.keyward-peers.keyward.svc",
       "keyward-2.keyward-peers.keyward.svc",
     ]
-    # A sealed node cannot check a token, and has to be able to say that it is sealed.
+    # A sealed node cannot check a token, but must still report that it is sealed.
     open_metrics = true
 
     [seal]
@@ -59,7 +59,7 @@ data:
       "keyward-1.keyward-peers.keyward.svc:8201",
       "keyward-2.keyward-peers.keyward.svc:8201",
     ]
-    # Kubernetes counts a ready pod as available, so it should vote soon.
+    # Kubernetes counts a ready pod as available, so it should become a voter soon.
     settle_s = 3
 ---
 # For clients: the pods that are unsealed and have a leader.
@@ -74,7 +74,7 @@ spec:
   ports:
     - {name: https, port: 8200, targetPort: api}
 ---
-# A name for each pod, also while it is empty or sealed: for the other nodes, for `unseal`, and for Prometheus.
+# A DNS name for each pod, even while it is empty or sealed: for the other nodes, for `unseal`, and for Prometheus.
 apiVersion: v1
 kind: Service
 metadata:
@@ -117,7 +117,7 @@ metadata: {name: keyward, namespace: keyward}
 spec:
   serviceName: keyward-peers
   replicas: 3
-  # No pod gets ready without the others.
+  # No pod becomes ready without the others.
   podManagementPolicy: Parallel
   minReadySeconds: 15
   selector:
@@ -137,7 +137,7 @@ spec:
         # Otherwise each start makes the private keys in the volume writable for the group.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      # One pod on a machine, where there are enough machines.
+      # One pod per machine, if there are enough machines.
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -168,13 +168,13 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          # A start reads all data once.
+          # Startup reads all data once.
           startupProbe:
             httpGet: {scheme: HTTPS, port: api, path: "/v1/sys/health?standbyok=true&sealedcode=200&uninitcode=200"}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 300
-          # A restart helps no node that is empty, sealed or without a leader.
+          # A restart does not help a node that is empty, sealed or without a leader.
           livenessProbe:
             httpGet: {scheme: HTTPS, port: api, path: "/v1/sys/health?standbyok=true&sealedcode=200&uninitcode=200"}
             timeoutSeconds: 5
@@ -198,7 +198,7 @@ spec:
           configMap: {name: keyward}
         - name: keys
           secret: {secretName: keyward-keys, defaultMode: 288} # 0440
-        # The token of a `keyward login` in the pod reaches no disk.
+        # In memory, so that the token from a `keyward login` in the pod is never written to disk.
         - name: home
           emptyDir: {medium: Memory, sizeLimit: 1Mi}
         - name: tmp

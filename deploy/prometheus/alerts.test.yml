@@ -12,7 +12,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
-              summary: node1 is down, sealed, or cannot write its audit
+              summary: node1 is down, sealed, or cannot write its audit log
               runbook: docs/operate/incidents/lost-node.md
 
   - interval: 1m
@@ -38,7 +38,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
-              summary: node1 knows no leader and takes no writes
+              summary: node1 has no known leader and rejects writes
               runbook: docs/operate/incidents/no-leader.md
 
   - interval: 1m
@@ -53,7 +53,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, severity: critical}
             exp_annotations:
-              summary: no majority of the voters of keyward is up
+              summary: quorum lost; at least half of the voters of keyward are down
               runbook: docs/operate/incidents/lost-quorum.md
 
   - interval: 1m
@@ -66,7 +66,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, name: node2, severity: warning}
             exp_annotations:
-              summary: node2 does not answer the leader, or does not keep up
+              summary: node2 is not responding to the leader, or is lagging
               runbook: docs/operate/incidents/lost-node.md
 
   - interval: 1m
@@ -106,7 +106,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
-              summary: node1 refuses writes because it has no space, or cannot write its audit
+              summary: node1 rejects writes because its disk is full or it cannot write its audit log
               runbook: docs/operate/incidents/full-disk.md
 
   - interval: 1m
@@ -120,7 +120,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, severity: warning}
             exp_annotations:
-              summary: node1 needs over 250 ms to flush its log
+              summary: node1 takes over 250 ms to flush its log
               runbook: docs/operate/cluster.md#a-slow-disk
 
   - interval: 1m
@@ -133,7 +133,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, severity: critical}
             exp_annotations:
-              summary: node1 read data that it did not write
+              summary: node1 read data that failed an integrity check
               runbook: docs/operate/incidents/damaged-file.md
 
   - interval: 1m
@@ -172,7 +172,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, instance: node1, severity: warning}
             exp_annotations:
-              summary: node1 does not reach the store of a mount
+              summary: node1 cannot reach the external store of a mount
               runbook: docs/reference/stores.md
 
   - interval: 1m
@@ -185,7 +185,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keyward, severity: warning}
             exp_annotations:
-              summary: scheduled backups of keyward fail; keyward status shows why
+              summary: scheduled backups of keyward are failing; keyward status shows why
               runbook: docs/operate/scheduled-backups.md#when-a-backup-fails
 
   - interval: 1m

@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is down, sealed, or cannot write its audit"
+          summary: "{{ $labels.instance }} is down, sealed, or cannot write its audit log"
           runbook: docs/operate/incidents/lost-node.md
 
       - alert: KeywardSealed
@@ -24,7 +24,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader and takes no writes"
+          summary: "{{ $labels.instance }} has no known leader and rejects writes"
           runbook: docs/operate/incidents/no-leader.md
 
       - alert: KeywardQuorumLost
@@ -32,7 +32,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "no majority of the voters of {{ $labels.job }} is up"
+          summary: "quorum lost; at least half of the voters of {{ $labels.job }} are down"
           runbook: docs/operate/incidents/lost-quorum.md
 
       - alert: KeywardMemberBehind
@@ -40,7 +40,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }} does not answer the leader, or does not keep up"
+          summary: "{{ $labels.name }} is not responding to the leader, or is lagging"
           runbook: docs/operate/incidents/lost-node.md
 
       - alert: KeywardFrequentElections
@@ -64,7 +64,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses writes because it has no space, or cannot write its audit"
+          summary: "{{ $labels.instance }} rejects writes because its disk is full or it cannot write its audit log"
           runbook: docs/operate/incidents/full-disk.md
 
       - alert: KeywardDiskSlow
@@ -72,14 +72,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} needs over 250 ms to flush its log"
+          summary: "{{ $labels.instance }} takes over 250 ms to flush its log"
           runbook: docs/operate/cluster.md#a-slow-disk
 
       - alert: KeywardDataDamaged
         expr: keyward_integrity_errors_total > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} read data that it did not write"
+          summary: "{{ $labels.instance }} read data that failed an integrity check"
           runbook: docs/operate/incidents/damaged-file.md
 
       - alert: KeywardCertificateEnds
@@ -101,7 +101,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not reach the store of a mount"
+          summary: "{{ $labels.instance }} cannot reach the external store of a mount"
           runbook: docs/reference/stores.md
 
       - alert: KeywardBackupFailing
@@ -109,7 +109,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "scheduled backups of {{ $labels.job }} fail; keyward status shows why"
+          summary: "scheduled backups of {{ $labels.job }} are failing; keyward status shows why"
           runbook: docs/operate/scheduled-backups.md#when-a-backup-fails
 
       - alert: KeywardBackupOverdue

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Shared by the tests of this folder. Each runs in mount, network and PID namespaces of its own: it uses the default port,
+# Shared by the tests in this directory. Each runs in its own mount, network and PID namespaces: it uses the default port,
 # installs nothing on this machine, and leaves no process behind.
 set -euo pipefail
 
@@ -16,7 +16,7 @@ need() {
     done
 }
 
-# Runs the calling script again in new namespaces, with the empty folder $work.
+# Runs the calling script again in new namespaces, with the empty directory $work.
 isolate() {
     if [ $$ != 1 ]; then
         need namespaces unshare ip
@@ -68,7 +68,7 @@ first_secret() {
     expect s3cr3t keyward kv get -field=password secret/app
 }
 
-# rest_of_the_guide DATA-FOLDER
+# rest_of_the_guide DATA-DIR
 rest_of_the_guide() {
     printf n3w | expect 2 keyward kv put -cas=1 -field=version secret/app password=-
     expect '*version 2 → version 1' keyward alias set secret/app current 1 -from=2
@@ -84,7 +84,7 @@ rest_of_the_guide() {
     expect '*ok    permissions*0 failures*' echo "$(keyward doctor 2>&1)"
 }
 
-# The process of the server that `start` put in the background, below its wrappers.
+# The PID of the server that `start` ran in the background, skipping wrapper processes.
 server_pid() {
     local pid=$! child
     while child="$(pgrep -n -P "$pid")"; do pid=$child; done

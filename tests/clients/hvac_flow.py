@@ -1,6 +1,6 @@
-"""What users of hvac do, against the server at KEYWARD_ADDR with the token KEYWARD_TOKEN.
+"""Typical hvac usage, against the server at KEYWARD_ADDR with the token KEYWARD_TOKEN.
 
-Every call goes through hvac's own methods, which parse the answers and raise by status. A failed expectation ends the
+Every call goes through hvac's own methods, which parse the responses and raise by status. A failed expectation ends the
 run with a traceback.
 """
 
@@ -18,13 +18,13 @@ def client(token=ROOT):
 
 
 def refused(kind, call, *arguments, **keywords):
-    """The call raises exactly this kind of error; comes back with it."""
+    """Asserts that the call raises exactly this error type, and returns the error."""
     try:
         call(*arguments, **keywords)
     except exceptions.VaultError as error:
-        assert type(error) is kind, f"{type(error).__name__} came, {kind.__name__} was due: {error}"
+        assert type(error) is kind, f"expected {kind.__name__}, got {type(error).__name__}: {error}"
         return error
-    raise AssertionError(f"{kind.__name__} was due, and nothing was raised")
+    raise AssertionError(f"expected {kind.__name__}, but nothing was raised")
 
 
 def status():
@@ -60,7 +60,7 @@ def kv_version_2():
 
     kv.delete_latest_version_of_secret(path="hvac/app")
     error = refused(exceptions.InvalidPath, kv.read_secret_version, path="hvac/app", raise_on_deleted_version=True)
-    assert error.json["data"]["metadata"]["deletion_time"], "a deleted version answers 404 with its metadata"
+    assert error.json["data"]["metadata"]["deletion_time"], "a deleted version returns 404 with its metadata"
     gone = kv.read_secret_version(path="hvac/app", raise_on_deleted_version=False)
     assert gone["data"]["data"] is None
     kv.undelete_secret_versions(path="hvac/app", versions=[3])
@@ -205,7 +205,7 @@ def people():
     refused(exceptions.InvalidRequest, anyone.login, "ann", "second", mount_point="hvac-people")
     assert ann.is_authenticated(), "a token outlives its user"
     root.sys.disable_auth_method("hvac-people")
-    assert not ann.is_authenticated(), "and not the method"
+    assert not ann.is_authenticated(), "a token does not outlive its auth method"
     root.sys.delete_policy(name="hvac-people")
 
 
@@ -270,5 +270,5 @@ FLOWS = [status, kv_version_2, kv_version_1_and_mounts, tokens_and_policies, peo
 if __name__ == "__main__":
     for flow in FLOWS:
         flow()
-        print(f"{flow.__name__}: fine", flush=True)
+        print(f"{flow.__name__}: ok", flush=True)
     print(f"{len(FLOWS)} passed, 0 failed")

@@ -1,11 +1,11 @@
-"""Writes a data folder with everything that a server stores, and what it answers about it.
+"""Writes a data directory with everything that a server stores, and records the server's responses for it.
 
     python3 write.py KEYWARD OUT
 
-KEYWARD is the binary whose format the folder shall have. OUT gets `data.tar.gz` and `answers.json`:
+KEYWARD is the binary whose data format is recorded. OUT gets `data.tar.gz` and `answers.json`:
 tests/suites/operations/formats.rs opens the data with the binary under test, and compares the responses.
 The server is killed at the end, so that its log holds writes which the state database lacks.
-Nothing in the folder ends before the year 2100.
+Nothing in the directory expires before the year 2100.
 """
 
 import json
@@ -142,7 +142,7 @@ def ask(server, root, wrapped):
     for token, method, path in reads:
         status, answer = server.ask(token, method, path)
         answers.append({"token": token, "method": method, "path": path, "status": status, "answer": answer})
-    # It opens once, so what is in it is said by the read that was wrapped.
+    # A wrapping token unwraps only once, so take the expected contents from the same read, unwrapped.
     inside = next(answer["answer"] for answer in answers if answer["path"] == "secret/data/app/db")
     answers.append({"token": wrapped, "method": "PUT", "path": "sys/wrapping/unwrap", "status": 200, "answer": inside})
     return answers

@@ -1,4 +1,4 @@
-// What users of the Go API client do, against the server at KEYWARD_ADDR with the token KEYWARD_TOKEN.
+// Typical usage of the Go API client, against the server at KEYWARD_ADDR with the token KEYWARD_TOKEN.
 //
 // The client is OpenBao's own; the first expectation that fails ends the run.
 package main
@@ -23,7 +23,7 @@ func main() {
 	}{{"status", status}, {"kv version 2", kv2}, {"kv version 1", kv1}, {"tokens", tokens}, {"wrapping", wrapping}}
 	for _, flow := range flows {
 		flow.run(client(os.Getenv("KEYWARD_TOKEN")))
-		fmt.Printf("%s: fine\n", flow.name)
+		fmt.Printf("%s: ok\n", flow.name)
 	}
 	fmt.Printf("%d passed, 0 failed\n", len(flows))
 }
@@ -163,12 +163,12 @@ func must(err error) {
 func refused(err error, code int) {
 	var answer *api.ResponseError
 	if !errors.As(err, &answer) || answer.StatusCode != code {
-		panic(fmt.Sprintf("%d was due, %v came", code, err))
+		panic(fmt.Sprintf("expected %d, got %v", code, err))
 	}
 }
 
 func equal[T any](got, want T) {
 	if !reflect.DeepEqual(got, want) {
-		panic(fmt.Sprintf("%v was due, %v came", want, got))
+		panic(fmt.Sprintf("expected %v, got %v", want, got))
 	}
 }

@@ -1,8 +1,8 @@
 """Runs hvac's own integration tests, which start `vault server`, with KEYWARD_BIN under that name.
 
-    KEYWARD_BIN=… python run.py CACHE [ARGUMENTS OF PYTEST]
+    KEYWARD_BIN=… python run.py CACHE [PYTEST ARGUMENTS]
 
-The tests come from hvac's source distribution, which pip fetches into the folder CACHE. `expected.toml` says which files run,
+The tests come from hvac's source distribution, which pip fetches into the directory CACHE. `expected.toml` says which files run,
 how many of their tests pass, and why each of the others fails. Any other outcome fails the run.
 """
 
@@ -50,7 +50,7 @@ def renew_client_certificate(folder):
 
 
 class QuickStarts:
-    """A plug-in of pytest that waits for each server's banner. Otherwise the suite asks too early, and sleeps."""
+    """A pytest plugin that waits for each server's banner. Otherwise the suite polls too early, and sleeps."""
 
     def pytest_collection_finish(self):
         manager = sys.modules["tests.utils.server_manager"]
@@ -66,7 +66,7 @@ class QuickStarts:
 
 
 class Outcomes:
-    """A plug-in of pytest that keeps the outcome of each test, and the text of its failure."""
+    """A pytest plugin that records each test's outcome and failure text."""
 
     def __init__(self):
         self.of, self.failures = {}, {}
@@ -81,14 +81,14 @@ class Outcomes:
 
 
 def surprises(expected, outcomes):
-    """What differs from `expected.toml`."""
+    """Yields the differences from `expected.toml`."""
     excluded = set()
     for exclusion in expected["excluded"]:
         for pattern in exclusion["tests"]:
             names = fnmatch.filter(outcomes.of, pattern)
             excluded.update(names)
             if not names:
-                yield f"no test is called {pattern}"
+                yield f"no test matches {pattern}"
             for name in names:
                 if exclusion["error"] not in outcomes.failures.get(name, ""):
                     yield f"{name} does not fail with `{exclusion['error']}`\n{outcomes.failures.get(name, '')}"
@@ -111,7 +111,7 @@ def main(cache, *arguments):
         source = unpack(pathlib.Path(cache).resolve(), folder)
         renew_client_certificate(source / "tests/config_files")
         (folder / "vault").symlink_to(binary)
-        # Nothing else is on the PATH: with a `consul` there, some tests would make it the storage.
+        # Nothing else is on the PATH: with a `consul` there, some tests would use it as the storage backend.
         os.environ.clear()
         os.environ.update(PATH=str(folder), HOME=str(folder), TMPDIR=str(folder))
         os.chdir(source)

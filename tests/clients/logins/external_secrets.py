@@ -1,4 +1,4 @@
-"""The requests of External Secrets' Vault provider for KV version 2, in its order, with what it reads of the answers."""
+"""Emulates External Secrets' Vault provider for KV version 2: the same requests in order, reading the same response fields."""
 
 POLICY = """
 path "secret/data/shop/*" { capabilities = ["create", "read", "update", "delete"] }
@@ -8,13 +8,13 @@ MANAGED = {"managed-by": "external-secrets"}
 
 
 class Controller:
-    """The controller with one token. It deletes a cluster's Secret when a read says `None`, and keeps it on an error."""
+    """The controller with one token. It deletes a cluster's Secret when a read returns `None`, and keeps it on an error."""
 
     def __init__(self, node, token):
         self.node, self.token = node, token
 
     def call(self, verb, path, body=None, **query):
-        """As Vault's Go client: a 404 is no error, and may have data."""
+        """As in Vault's Go client, a 404 is not an error and may have data."""
         answer = self.node.call(verb, path, body, self.token, headers={"X-Vault-Request": "true"}, params=query)
         if answer.status_code != 404:
             answer.raise_for_status()
@@ -53,7 +53,7 @@ class Controller:
 
 
 def reconcile(case, token):
-    """A store is validated, ExternalSecrets and a PushSecret are reconciled. The token has the policy `external-secrets`."""
+    """Validates a store, then reconciles ExternalSecrets and a PushSecret. The token has the policy `external-secrets`."""
     node, controller = case.node, Controller(case.node, token)
     node.write("sys/policies/acl/external-secrets", policy=POLICY)
     node.root.delete("secret/metadata/shop/db")
@@ -73,7 +73,7 @@ def reconcile(case, token):
     controller.delete("shop/pushed/tls")
     case.assertEqual(list(controller.find("shop/")), ["shop/db"])
 
-    # What is gone is not found. What is forbidden is an error, whether it exists or not.
+    # A deleted or missing secret reads as `None`. A forbidden one is an error, whether it exists or not.
     node.root.delete("secret/data/shop/db")
     case.assertEqual([controller.read("shop/db"), controller.read("shop/never")], [None, None])
     for key in ("app", "never"):

@@ -1,7 +1,7 @@
-"""What the log-in tests share: processes on loopback, certificates, and an issuer of JWTs.
+"""Shared fixtures for the login tests: processes on loopback, certificates, and a JWT issuer.
 
-Run one file with `KEYWARD_BIN=… python -m unittest test_jwt` in this folder. PyJWT and `cryptography` sign, so nothing
-that Keyward verifies was made by its own code.
+Run one file with `KEYWARD_BIN=… python -m unittest test_jwt` in this directory. PyJWT and `cryptography` do the signing,
+so nothing that Keyward verifies was produced by its own code.
 """
 
 import atexit
@@ -72,12 +72,12 @@ def wait_for(look, seconds=90):
         except (requests.ConnectionError, hvac.exceptions.VaultError):
             if time.monotonic() > end:
                 raise
-        assert time.monotonic() < end, "waited in vain"
+        assert time.monotonic() < end, "timed out"
         time.sleep(0.05)
 
 
 class Process(subprocess.Popen):
-    """A program that ends with the tests."""
+    """A process that is killed when the tests exit."""
 
     def __init__(self, *words, **variables):
         self.path = file()
@@ -130,7 +130,7 @@ def http_call(verb, url, **more):
 
 
 class Node:
-    """A Keyward with TLS: a new one with the secret `secret/app` and the policy `app`, or one that joins another."""
+    """A Keyward node with TLS: a new one with the secret `secret/app` and the policy `app`, or one that joins another."""
 
     def __init__(self, joins=None, listen="", **variables):
         address, name = f"127.0.0.1:{port()}", f"node{next(NUMBERS)}"
@@ -170,7 +170,7 @@ class Node:
 
 
 class Case(unittest.TestCase):
-    """Tests of one method, each at a mount of its own."""
+    """Tests of one auth method, each with its own mount."""
 
     node = method = None
 
@@ -188,7 +188,7 @@ class Case(unittest.TestCase):
         return answer.json()["auth"]["client_token"]
 
     def refused(self, answer, cause, status=400):
-        """All refusals of a test have the same body. The cause is in the log and in the explanation."""
+        """Asserts that all rejections in a test have the same body, and that the log and the explanation give the cause."""
         self.answers.add(answer.text)
         self.assertEqual((answer.status_code, len(self.answers)), (status, 1), (cause, self.answers))
         self.assertGreaterEqual(answer.elapsed.total_seconds(), 0.25)
@@ -202,7 +202,7 @@ class Case(unittest.TestCase):
 
 
 class Issuer:
-    """An issuer whose answers a test sets. A page is a JSON value, or a function that gives status and value."""
+    """A mock issuer with configurable responses. A page is a JSON value, or a function that returns a status and a value."""
 
     def __init__(self):
         issuer, self.requests = self, []

@@ -1,4 +1,4 @@
-"""Log-ins with a client certificate, and grants that are bound to one. The requests go through a follower."""
+"""Logins with a client certificate, and grants that are bound to one. The requests go through a follower."""
 
 import base64
 import json
@@ -52,7 +52,7 @@ class Cert(Case):
         self.assertTrue(self.reads(self.follower.run(KEYWARD, *words).strip()))
         self.assertTrue(self.reads(self.follower.run(program("vault", "KEYWARD_VAULT"), *words).strip()))
 
-    def test_wrong_certificates_get_one_answer(self):
+    def test_wrong_certificates_get_the_same_response(self):
         name, for_servers = "CN=web1.example", x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH])
         for cause, certificate in {
             "expired at": Certificate(name, ISSUING, life=(-60, -2)),
@@ -76,7 +76,7 @@ class Cert(Case):
         with self.invalid("private key"):
             self.role(certificate=WEB.pem + private_pem(WEB.key))
 
-    def test_a_single_certificate_goes_before_its_authority(self):
+    def test_a_single_certificate_takes_precedence_over_its_ca(self):
         self.role("zone", certificate=WEB.chain)
         self.assertEqual(self.login(WEB).json()["auth"]["metadata"]["cert_name"], "zone")
         self.refused(self.login(OTHER, name="zone"), "a single certificate")
@@ -122,7 +122,7 @@ class Cert(Case):
         records = [path.read_bytes() for path in (self.node.data / "audit").rglob("*") if path.is_file()]
         self.assertTrue(any(f'"x5t_s256":"{thumbprint}"'.encode() in text for text in records))
 
-    def test_a_rule_can_demand_a_certificate(self):
+    def test_a_rule_can_require_a_certificate(self):
         rule = {"id": "bound", "effect": "allow", "principal": "policy:app", "actions": ["secrets:read"]}
         rule |= {"resources": ["secret/bound"], "conditions": {"senderBinding": "mtls"}}
         self.node.run(
@@ -140,7 +140,7 @@ class Cert(Case):
         answers = [self.follower.call("GET", "secret/data/bound", None, token, one) for one in (WEB, None)]
         self.assertEqual([answer.status_code for answer in answers], [200, 403])
 
-    def test_a_listener_that_does_not_ask(self):
+    def test_a_listener_without_client_certificates(self):
         self.node = self.follower = Node(listen="client_certificates = false")
         self.setUp()
         self.refused(self.login(WEB), "no client certificate")

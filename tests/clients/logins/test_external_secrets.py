@@ -1,4 +1,4 @@
-"""External Secrets with a token and with AppRole. test_kubernetes.py has it with a service account."""
+"""External Secrets with a token and with AppRole. test_kubernetes.py covers service accounts."""
 
 from external_secrets import reconcile
 from harness import Case, Node

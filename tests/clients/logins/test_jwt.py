@@ -1,4 +1,4 @@
-"""Log-ins with a JWT."""
+"""Logins with a JWT."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -52,7 +52,7 @@ class Jwt(Case):
         self.configure(jwt_validation_pubkeys=public_pem(key), jwt_supported_algs="RS256")
         self.refused(self.login(), "EdDSA is not in jwt_supported_algs")
 
-    def test_wrong_tokens_get_one_answer(self):
+    def test_wrong_tokens_get_the_same_response(self):
         good = self.issuer.sign()
         cases = {
             "expired": {"exp": 1000, "iat": 900},
@@ -76,7 +76,7 @@ class Jwt(Case):
         asked = {"decision_id": answers[0].headers["Keyward-Decision"]}
         self.assertEqual(self.node.call("POST", "policies/explain", asked, self.token(self.login())).status_code, 404)
 
-    def test_a_valid_token_of_a_caller_who_is_shut_out(self):
+    def test_a_valid_token_of_a_blocked_caller_is_denied(self):
         entity = self.login().json()["auth"]["entity_id"]
         self.refused(self.login(sub="JOB"), "other letter case", 403)
         self.node.write(f"identity/entity/id/{entity}", disabled=True)
@@ -84,7 +84,7 @@ class Jwt(Case):
         self.role(token_bound_cidrs="192.0.2.0/24")
         self.refused(self.login(sub="other"), "token_bound_cidrs", 403)
 
-    def test_a_slow_issuer_holds_up_nobody_and_its_new_key_replaces_the_old(self):
+    def test_a_slow_issuer_blocks_no_other_login_and_its_new_key_replaces_the_old(self):
         old, asked, go_on = self.issuer.sign(), threading.Event(), threading.Event()
         self.token(self.login(old))
         self.issuer.rotate()
@@ -100,7 +100,7 @@ class Jwt(Case):
         self.assertEqual([request.path for request in self.issuer.requests].count("/keys"), 1)
         self.refused(self.login(old), "no RS256 key is known")
 
-    def test_an_issuer_that_is_down_or_wrong_lets_nobody_in(self):
+    def test_an_issuer_that_is_down_or_misconfigured_fails_logins(self):
         url, self.issuer.discovery["issuer"] = self.issuer.url, "another"
         self.issuer.pages |= {"/text": "hello", "/large": {"keys": ["x" * 600000]}}
         for cause, settings in {
@@ -132,7 +132,7 @@ class Jwt(Case):
         self.node.root.delete(f"identity/group-alias/id/{alias['data']['id']}")
         self.assertFalse(self.reads(first))
 
-    def test_groups_go_with_the_alias_that_they_came_by(self):
+    def test_groups_from_an_alias_are_removed_with_it(self):
         self.role(groups_claim="groups", token_policies="")
         root, write = self.node.root, self.node.write
         group = write("identity/group", name="pay", type="external", policies="app")["data"]["id"]
@@ -158,7 +158,7 @@ class Jwt(Case):
         tokens = [self.token(self.login(environment=stage)) for stage in ("test", "app")]
         self.assertEqual([self.reads(token) for token in tokens], [False, True])
 
-    def test_a_token_is_renewed_while_its_role_exists_and_ends_with_its_mount(self):
+    def test_a_token_is_renewed_while_its_role_exists_and_is_revoked_with_its_mount(self):
         token = self.token(self.login())
         self.token(self.node.call("POST", "auth/token/renew-self", token=token))
         self.node.root.auth.jwt.delete_role("ci", path=self.mount)

@@ -1,4 +1,4 @@
-"""Log-ins of service accounts, against a real API server with etcd."""
+"""Service account logins, against a real API server with etcd."""
 
 import json
 import pathlib
@@ -23,7 +23,7 @@ def api(verb, path, **body):
 
 
 def account(name="web", namespace="shop", audiences=("keyward",)):
-    """A token of this service account, which is made if it is missing."""
+    """Returns a token for this service account, creating the account if needed."""
     api("POST", "/api/v1/namespaces", metadata={"name": namespace, "labels": {"team": namespace}})
     accounts = f"/api/v1/namespaces/{namespace}/serviceaccounts"
     api("POST", accounts, metadata={"name": name})
@@ -133,7 +133,7 @@ class Kubernetes(Case):
         wait_for(lambda: not self.login(deleted))
         self.denied(deleted, "does not accept the token")
 
-    def test_a_pod_logs_in_where_the_storage_of_its_vault_was_opened(self):
+    def test_a_pod_logs_in_after_migration_from_vault(self):
         data, address = FOLDER / "vault", f"127.0.0.1:{port()}"
         listener = {"tcp": {"address": address, "tls_disable": True}}
         config = {"storage": {"file": {"path": str(data)}}, "listener": listener, "disable_mlock": True}
@@ -202,7 +202,7 @@ class Kubernetes(Case):
         self.denied(changed(token, exp=None), "never expires")
         self.denied(changed(token, exp=1), "expired")
 
-    def test_an_api_server_that_hangs_stops_reviews_only(self):
+    def test_an_api_server_that_hangs_blocks_only_token_reviews(self):
         token, reviewing = account(), self.at
         self.setUp()
         self.configure(local_validation=True)
@@ -216,7 +216,7 @@ class Kubernetes(Case):
         self.assertFalse(waiting.done())
         self.refused(waiting.result(), "/tokenreviews: ", 403)
 
-    def test_a_review_asks_about_few_audiences(self):
+    def test_a_review_is_limited_to_32_audiences(self):
         self.node.write(f"{self.at}/role/web", audience="")
         self.token(self.login(account(audiences=[f"a{number}" for number in range(32)])))
         self.denied(account(audiences=[f"a{number}" for number in range(33)]), "more than 32 audiences")
@@ -230,7 +230,7 @@ class Kubernetes(Case):
             with self.invalid("matchLabels only"):
                 self.node.write(f"{self.at}/role/web", bound_service_account_namespace_selector=selector)
 
-    def test_the_reviewers_token_goes_to_its_own_cluster_only(self):
+    def test_the_reviewers_token_is_sent_only_to_its_own_cluster(self):
         self.assertNotIn(self.reviewer, str(self.node.root.read(f"{self.at}/config")))
         elsewhere, token = Issuer(), account()
         self.configure(kubernetes_host=elsewhere.url)

@@ -1,4 +1,4 @@
-"""The browser flow: with HashiCorp Vault as the provider, and with a provider that answers wrongly."""
+"""The browser flow: with HashiCorp Vault as the provider, and with a mock provider that sends invalid responses."""
 
 import re
 import socket
@@ -17,7 +17,7 @@ def query(url):
 
 
 def vault_as_provider(vault):
-    """The settings of a mount, and what a browser gets there for a person in the group `ops`."""
+    """Starts Vault as a provider. Returns the mount settings and a function that authorises as a user in the group `ops`."""
     address = f"127.0.0.1:{port()}"
     Process(vault, "server", "-dev", "-dev-no-store-token", "-dev-root-token-id=root", f"-dev-listen-address={address}")
     root, person = hvac.Client(f"http://{address}", "root"), hvac.Client(f"http://{address}", "")
@@ -102,7 +102,7 @@ class Oidc(Case):
         self.role(max_age=60)
         self.refused(self.finish(self.begin(), auth_time=1), "older than max_age")
 
-    def test_a_state_holds_on_every_node_for_its_client_and_mount(self):
+    def test_a_state_is_valid_on_every_node_but_bound_to_its_client_and_mount(self):
         asked = self.begin(node=Node(joins=self.node))
         self.token(self.finish(asked))
         self.refused(self.finish(asked, client_nonce=""), "the state")
@@ -116,7 +116,7 @@ class Oidc(Case):
         ):
             self.assertEqual(self.begin(redirect), {})
 
-    def test_the_client_secret_is_not_shown_and_does_not_follow_an_address(self):
+    def test_the_client_secret_is_hidden_and_not_reused_for_a_new_url(self):
         self.assertNotIn(SECRET, str(self.node.root.read(f"{self.at}/config")) + self.node.process.log())
         with self.invalid("'oidc_client_secret' must be set"):
             self.node.write(f"{self.at}/config", **self.settings | {"oidc_discovery_url": Issuer().url})

@@ -1,4 +1,4 @@
-// What users of node-vault do, against the server at KEYWARD_ADDR with the token KEYWARD_TOKEN.
+// Typical node-vault usage, against the server at KEYWARD_ADDR with the token KEYWARD_TOKEN.
 //
 // Every call goes through node-vault's own methods. The first expectation that fails ends the run.
 'use strict';
@@ -20,7 +20,7 @@ function refused(call, status, text = /./) {
   });
 }
 
-/** The client has a token with the policy `reader`, and no more. */
+/** Asserts that the client's token has only the permissions of the policy `reader`. */
 async function isReader(who) {
   assert.equal((await who.read('secret/data/app')).data.data.word, 'one');
   await refused(who.write('secret/data/app', { data: {} }), 403, /permission denied/);
@@ -74,7 +74,7 @@ const flows = {
   },
 
   async tokens() {
-    // A client takes the token that it creates for its own.
+    // node-vault replaces the client's token with the one it creates.
     const holder = client(root.token);
     const { auth } = await holder.tokenCreate({ policies: ['reader'], ttl: '1h', meta: { by: 'node' } });
     await isReader(holder);
@@ -166,7 +166,7 @@ const flows = {
 (async () => {
   for (const [name, flow] of Object.entries(flows)) {
     await flow();
-    console.log(`${name}: fine`);
+    console.log(`${name}: ok`);
   }
   console.log(`${Object.keys(flows).length} passed, 0 failed`);
 })();

@@ -1,4 +1,4 @@
-"""Terraform with HashiCorp's Vault provider, through the life of a configuration. Needs ../logins on the PYTHONPATH."""
+"""Terraform with HashiCorp's Vault provider, through the lifecycle of a configuration. Needs ../logins on the PYTHONPATH."""
 
 import json
 import pathlib
@@ -9,11 +9,11 @@ from harness import CA, FOLDER, Certificate, Issuer, Node, program, public_pem, 
 
 
 class Configuration:
-    """A copy of one folder beside this file, with its state."""
+    """A copy of one directory next to this file, with its state."""
 
     def __init__(self, node, name, token, **variables):
         self.terraform = pathlib.Path(program("terraform", "KEYWARD_TERRAFORM"))
-        # That is where conda-forge installs providers. No registry is asked.
+        # conda-forge installs providers here, so no registry is contacted.
         plugins = self.terraform.parent.parent / "plugins"
         if not (plugins / "registry.terraform.io/hashicorp/vault").is_dir():
             skip("terraform", f"the Vault provider is not in {plugins}")
@@ -99,7 +99,7 @@ class Terraform(unittest.TestCase):
         self.assertEqual(login.output("words"), ["two"] * 4)
 
     def repair(self):
-        """The provider tells what is gone from what fails by statuses and by the texts of errors."""
+        """The provider distinguishes deleted resources from failures by status code and error text."""
         for path in (
             "sys/mounts/plain",
             "sys/auth/cert",

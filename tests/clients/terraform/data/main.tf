@@ -1,4 +1,4 @@
-# Data sources, for what ../setup made.
+# Data sources for the resources that ../setup creates.
 
 terraform {
   required_providers {

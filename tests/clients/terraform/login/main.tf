@@ -1,4 +1,4 @@
-# The provider without a token: it logs in by each method that ../setup made, and reads a secret.
+# The provider without a token: it logs in with each auth method that ../setup creates, and reads a secret.
 
 terraform {
   required_providers {
@@ -25,7 +25,7 @@ provider "vault" {
     username = "ann"
     password = "correct horse"
   }
-  # A child token has the policies of its parent, not those of her groups.
+  # A child token has the policies of its parent, not those of the user's groups.
   skip_child_token = true
 }
 

@@ -1,4 +1,4 @@
-# What an operator keeps in Terraform. `changed` gives nearly everything other settings.
+# Resources that an operator typically manages with Terraform. `changed` alters the settings of nearly all of them.
 
 terraform {
   required_providers {
@@ -101,7 +101,7 @@ resource "vault_quota_rate_limit" "apps" {
   rate = local.ttl
 }
 
-# Log-in methods and their roles
+# Auth methods and their roles
 
 resource "vault_auth_backend" "approle" {
   type        = "approle"
