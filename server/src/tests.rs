@@ -1,4 +1,4 @@
-//! Tests of the feature crates that need a whole node, which only this crate can start.
+//! Tests of the feature crates that need a running node, which only this crate can start.
 
 mod auth;
 mod backup;

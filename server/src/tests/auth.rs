@@ -1,4 +1,4 @@
-//! Tests of `keyward-auth` that need a whole node.
+//! Tests of `keyward-auth` that need a running node.
 
 mod approle;
 mod identity;

@@ -1,3 +1,3 @@
-//! Tests of `keyward-backup` that need a whole node.
+//! Tests of `keyward-backup` that need a running node.
 
 mod restore;

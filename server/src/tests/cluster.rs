@@ -1,4 +1,4 @@
-//! Tests of `keyward-cluster` that need a whole node.
+//! Tests of `keyward-cluster` that need a running node.
 
 mod endpoints;
 mod generate_root;

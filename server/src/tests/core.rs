@@ -1,4 +1,4 @@
-//! Tests of `keyward-core` that need a whole node.
+//! Tests of `keyward-core` that need a running node.
 
 mod app;
 mod batch_tokens;

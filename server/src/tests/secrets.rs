@@ -1,4 +1,4 @@
-//! Tests of `keyward-secrets` that need a whole node.
+//! Tests of `keyward-secrets` that need a running node.
 
 mod attribution;
 mod external;

@@ -9,7 +9,7 @@ use crate::testing::{ask, on_a_node};
 
 const WRONG: &str = "invalid role or secret ID";
 
-/// The method at `auth/approle/`, with a role `web` whose role id is `web-id`.
+/// Enables the auth method at `auth/approle/` and creates the role `web` from the JSON body `role`.
 async fn enabled(worker: &Rc<Worker>, role: &str) {
     assert_eq!(ask(worker, "root", "POST", "sys/auth/approle", r#"{"type":"approle"}"#).await.0, 204);
     assert_eq!(post(worker, "role/web", role).await, (204, Value::Null));
@@ -19,7 +19,7 @@ async fn post(worker: &Rc<Worker>, path: &str, body: &str) -> (u16, Value) {
     ask(worker, "root", "POST", &format!("auth/approle/{path}"), body).await
 }
 
-/// A new secret id of the role `web`.
+/// Generates a secret ID for the role `web`.
 async fn secret_id(worker: &Rc<Worker>, body: &str) -> String {
     let (status, made) = post(worker, "role/web/secret-id", body).await;
     assert_eq!(status, 200, "{made}");
@@ -36,7 +36,7 @@ fn refused(text: &str) -> (u16, Value) {
 }
 
 #[test]
-fn a_secret_id_for_one_log_in_makes_one_token() {
+fn single_use_secret_id_issues_one_token() {
     on_a_node(async |worker, _| {
         enabled(worker, r#"{"role_id":"web-id","token_policies":"app"}"#).await;
         let secret = Rc::new(secret_id(worker, r#"{"num_uses":1}"#).await);
@@ -52,7 +52,7 @@ fn a_secret_id_for_one_log_in_makes_one_token() {
         for attempt in at_once {
             match attempt.await.unwrap() {
                 (200, _) => made += 1,
-                (403, _) => {} // it was wrong five times by then
+                (403, _) => {} // locked out after five failures
                 other => assert_eq!(other, refused(WRONG)),
             }
         }
@@ -61,7 +61,7 @@ fn a_secret_id_for_one_log_in_makes_one_token() {
 }
 
 #[test]
-fn a_secret_id_ends_to_the_moment_and_then_goes() {
+fn secret_id_expires_on_time_and_is_tidied() {
     on_a_node(async |worker, clock| {
         enabled(worker, r#"{"role_id":"web-id"}"#).await;
         let rows = || worker.reader().count(Table::Credentials).unwrap();
@@ -80,7 +80,7 @@ fn a_secret_id_ends_to_the_moment_and_then_goes() {
 }
 
 #[test]
-fn a_deleted_role_takes_its_secret_ids_along() {
+fn deleting_role_deletes_its_secret_ids() {
     on_a_node(async |worker, _| {
         let role = r#"{"role_id":"web-id"}"#;
         enabled(worker, role).await;
@@ -95,13 +95,13 @@ fn a_deleted_role_takes_its_secret_ids_along() {
         let own = secret_id(worker, "{}").await;
         while credentials::reap(worker, credentials::REAP_ROWS_MAX).await.unwrap() > 0 {}
         assert_eq!(log_in(worker, "web-id", &own).await.0, 200);
-        // The role, its role id, its secret id and the accessor of that.
+        // The role, its role ID, its secret ID and that secret ID's accessor.
         assert_eq!(worker.reader().count(Table::Credentials).unwrap(), 4);
     });
 }
 
 #[test]
-fn wrong_credentials_look_alike() {
+fn invalid_credentials_get_identical_errors() {
     on_a_node(async |worker, _| {
         enabled(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
@@ -113,12 +113,12 @@ fn wrong_credentials_look_alike() {
         for role_id in ["web-id", "no"] {
             assert_eq!(log_in(worker, role_id, "").await, refused("missing secret_id"), "{role_id}");
         }
-        assert_eq!(log_in(worker, " web-id\n", &format!(" {secret}\n")).await.0, 200, "pasted with blanks");
+        assert_eq!(log_in(worker, " web-id\n", &format!(" {secret}\n")).await.0, 200, "surrounding whitespace is ignored");
     });
 }
 
 #[test]
-fn wrong_credentials_lock_alike() {
+fn lockout_is_identical_for_known_and_unknown_role_ids() {
     on_a_node(async |worker, _| {
         enabled(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
@@ -133,7 +133,7 @@ fn wrong_credentials_lock_alike() {
 }
 
 #[test]
-fn a_token_is_renewed_by_the_role_as_it_is_now() {
+fn renewal_uses_current_role_settings() {
     on_a_node(async |worker, _| {
         enabled(worker, r#"{"role_id":"web-id","token_policies":"a","token_ttl":"10m"}"#).await;
         let secret = secret_id(worker, "{}").await;
@@ -143,7 +143,7 @@ fn a_token_is_renewed_by_the_role_as_it_is_now() {
         assert_eq!(post(worker, "role/web", r#"{"token_policies":"b","token_ttl":"20m"}"#).await.0, 204);
         let (status, renewed) = renew().await;
         assert_eq!((status, &renewed["auth"]["lease_duration"]), (200, &json!(1200)), "{renewed}");
-        assert_eq!(renewed["auth"]["token_policies"], json!(["a", "default"]), "it keeps its policies");
+        assert_eq!(renewed["auth"]["token_policies"], json!(["a", "default"]), "the token keeps its policies");
         assert_eq!(ask(worker, "root", "DELETE", "auth/approle/role/web", "").await.0, 204);
         let (status, refused) = renew().await;
         assert_eq!(status, 500);
@@ -152,7 +152,7 @@ fn a_token_is_renewed_by_the_role_as_it_is_now() {
 }
 
 #[test]
-fn a_disabled_method_leaves_nothing() {
+fn disabling_auth_method_removes_its_rows() {
     on_a_node(async |worker, _| {
         let rows =
             || [Table::Credentials, Table::Entries, Table::Folders].map(|table| worker.reader().count(table).unwrap());
@@ -167,7 +167,7 @@ fn a_disabled_method_leaves_nothing() {
 }
 
 #[test]
-fn no_secret_id_is_kept_or_recorded() {
+fn secret_ids_are_not_stored_or_audited() {
     on_a_node(async |worker, _| {
         enabled(worker, r#"{"role_id":"web-id"}"#).await;
         let secret = secret_id(worker, "{}").await;
@@ -187,7 +187,7 @@ fn no_secret_id_is_kept_or_recorded() {
 }
 
 #[test]
-fn single_settings_take_only_themselves() {
+fn per_setting_endpoints_change_only_their_setting() {
     on_a_node(async |worker, _| {
         enabled(worker, r#"{"token_ttl":"10m","token_max_ttl":"30m"}"#).await;
         for (path, body, answer) in [
@@ -219,7 +219,7 @@ fn single_settings_take_only_themselves() {
 }
 
 #[test]
-fn names_of_roles_have_one_case_and_a_form() {
+fn role_names_are_lowercased_and_validated() {
     on_a_node(async |worker, _| {
         enabled(worker, "{}").await;
         assert_eq!(post(worker, "role/Nightly-Jobs", "{}").await.0, 204);
@@ -232,7 +232,7 @@ fn names_of_roles_have_one_case_and_a_form() {
 }
 
 #[test]
-fn a_rule_about_a_role_holds_however_its_name_is_written() {
+fn acl_rule_on_role_is_case_insensitive() {
     on_a_node(async |worker, _| {
         enabled(worker, "{}").await;
         let policy = r#"path "auth/approle/role/*" { capabilities = ["create", "read", "update", "delete"] }

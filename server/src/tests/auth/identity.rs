@@ -11,19 +11,19 @@ use serde_json::{Value, json};
 
 use crate::testing::{ask, on_a_node, records};
 
-/// The answer to what `root` asks, which must have this status.
+/// Sends a request as root, asserts the status and returns the response body.
 async fn root(worker: &Rc<Worker>, status: u16, method: &str, path: &str, body: Value) -> Value {
     let (got, answer) = ask(worker, "root", method, path, &body.to_string()).await;
     assert_eq!(got, status, "{method} {path} {body}: {answer}");
     answer
 }
 
-/// The text of a refusal with 400.
+/// Sends a POST that must fail with 400 and returns the error message.
 async fn refused(worker: &Rc<Worker>, path: &str, body: Value) -> String {
     root(worker, 400, "POST", path, body).await["errors"][0].as_str().unwrap().to_owned()
 }
 
-/// Logs `name` in: the id of the entity, whose token is `text`.
+/// Logs in as `name`, issuing the token `text`. Returns the entity ID.
 async fn log_in(worker: &Worker, name: &str, text: &str) -> Id {
     let tables = worker.tables().unwrap();
     let mount = tables.mounts.get("auth/token/").unwrap();
@@ -49,13 +49,13 @@ fn accessor(worker: &Worker) -> String {
 }
 
 #[test]
-fn a_running_token_has_at_once_what_its_entity_and_groups_have() {
+fn entity_and_group_changes_apply_to_existing_tokens() {
     on_a_node(async |worker, _| {
         let text = r#"path "secret/data/{{identity.entity.name}}/*" { capabilities = ["create", "read"] }
                       path "secret/data/{{identity.groups.names.crew.metadata.site}}" { capabilities = ["create"] }"#;
         root(worker, 204, "POST", "sys/policies/acl/home", json!({ "policy": text })).await;
         let (ann, bob) = (log_in(worker, "ann", "a").await, log_in(worker, "bob", "b").await);
-        assert_eq!(log_in(worker, "Ann", "a").await, ann, "a second log-in stands for the same entity");
+        assert_eq!(log_in(worker, "Ann", "a").await, ann, "a second login maps to the same entity");
         for (id, name) in [(ann, "ann"), (bob, "bob")] {
             root(worker, 204, "POST", &format!("identity/entity/id/{id}"), json!({ "name": name })).await;
         }
@@ -90,7 +90,7 @@ fn a_running_token_has_at_once_what_its_entity_and_groups_have() {
 }
 
 #[test]
-fn a_disabled_entity_shuts_its_tokens_and_a_deleted_one_ends_them() {
+fn disabling_entity_blocks_tokens_and_deleting_invalidates_them() {
     on_a_node(async |worker, _| {
         let ann = log_in(worker, "ann", "a").await;
         let path = format!("identity/entity/id/{ann}");
@@ -114,12 +114,12 @@ fn a_disabled_entity_shuts_its_tokens_and_a_deleted_one_ends_them() {
         assert_eq!(status(worker, "a", "auth/token/lookup-self").await, 403);
         let again = log_in(worker, "ann", "b").await;
         assert_ne!(again, ann);
-        assert_eq!(status(worker, "a", "auth/token/lookup-self").await, 403, "nobody else gets its tokens");
+        assert_eq!(status(worker, "a", "auth/token/lookup-self").await, 403, "the new entity does not inherit the old tokens");
     });
 }
 
 #[test]
-fn a_name_that_moved_takes_its_tokens_along_where_its_entity_is_shut() {
+fn token_is_blocked_when_its_alias_moved_to_disabled_entity() {
     on_a_node(async |worker, _| {
         log_in(worker, "dan", "d").await;
         let other = root(worker, 200, "POST", "identity/entity", json!({ "name": "dan" })).await["data"]["id"].clone();
@@ -133,7 +133,7 @@ fn a_name_that_moved_takes_its_tokens_along_where_its_entity_is_shut() {
 }
 
 #[test]
-fn merged_entities_are_one() {
+fn merge_combines_entities() {
     on_a_node(async |worker, _| {
         let (ann, other) = (log_in(worker, "ann", "a").await, log_in(worker, "anna", "b").await);
         let group = json!({ "name": "g", "policies": "crew", "member_entity_ids": other.to_uuid() });
@@ -154,7 +154,7 @@ fn merged_entities_are_one() {
             assert_eq!(looked["data"]["identity_policies"], json!(["crew"]), "{token}");
         }
         assert_eq!(log_in(worker, "anna", "c").await, ann);
-        assert_ne!(log_in(worker, "ann", "d").await, ann, "its alias went");
+        assert_ne!(log_in(worker, "ann", "d").await, ann, "its alias was removed");
         let merged = root(worker, 200, "GET", &format!("identity/entity/id/{ann}"), json!({})).await;
         assert_eq!(merged["data"]["merged_entity_ids"], json!([other.to_uuid()]));
         assert_eq!(merged["data"]["aliases"][0]["merged_from_canonical_ids"], json!([other.to_uuid()]));
@@ -165,7 +165,7 @@ fn merged_entities_are_one() {
 }
 
 #[test]
-fn wrong_groups_and_aliases_are_refused_and_leave_nothing() {
+fn rejects_invalid_groups_and_aliases_without_leaving_rows() {
     on_a_node(async |worker, _| {
         let made = async |path: &str, body: Value| root(worker, 200, "POST", path, body).await["data"]["id"].clone();
         let entity = made("identity/entity", json!({ "name": "e" })).await;
@@ -223,7 +223,7 @@ fn wrong_groups_and_aliases_are_refused_and_leave_nothing() {
 }
 
 #[test]
-fn a_group_alias_without_a_group_gets_a_new_one_once() {
+fn group_alias_without_group_creates_one_group() {
     on_a_node(async |worker, _| {
         let mount = worker.tables().unwrap().mounts.get("auth/token/").unwrap().accessor.clone();
         let alias = json!({ "name": "admins", "mount_accessor": mount });
@@ -236,7 +236,7 @@ fn a_group_alias_without_a_group_gets_a_new_one_once() {
 }
 
 #[test]
-fn lists_come_in_pages() {
+fn lists_are_paginated() {
     on_a_node(async |worker, _| {
         root(worker, 404, "LIST", "identity/entity/id", json!({})).await;
         let names = ["ann", "Bea", "carl", "Dora", "emil"];
@@ -279,7 +279,7 @@ fn lists_come_in_pages() {
 }
 
 #[test]
-fn a_method_that_is_disabled_leaves_no_aliases_behind() {
+fn disabling_auth_method_removes_its_aliases() {
     on_a_node(async |worker, _| {
         root(worker, 204, "POST", "sys/auth/up", json!({ "type": "userpass" })).await;
         let mount = worker.tables().unwrap().mounts.get("auth/up/").unwrap().accessor.clone();
@@ -302,7 +302,7 @@ fn a_method_that_is_disabled_leaves_no_aliases_behind() {
 }
 
 #[test]
-fn a_token_role_says_whom_its_tokens_may_stand_for() {
+fn token_role_restricts_entity_aliases() {
     on_a_node(async |worker, _| {
         let role = json!({ "allowed_entity_aliases": ["Ci-*"], "orphan": true });
         root(worker, 204, "POST", "auth/token/roles/ci", role).await;

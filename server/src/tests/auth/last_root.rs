@@ -5,7 +5,7 @@ use keyward_core::pipeline::pep;
 use crate::testing::{ask, on_a_node, request};
 
 #[test]
-fn the_last_root_token_is_spared_for_whoever_asks_for_that() {
+fn last_root_token_is_protected_on_request() {
     on_a_node(async |worker, _| {
         let revoke = async |path: &str, body: &str, spare: bool| {
             let mut asked = request(worker, "root", "PUT", path, body);
@@ -20,15 +20,15 @@ fn the_last_root_token_is_spared_for_whoever_asks_for_that() {
 
         let (status, text) = revoke("auth/token/revoke-self", "{}", true).await;
         assert!(status == 400 && text.contains("the last token with the policy root\""), "{status} {text}");
-        // A child is a root token, too, and ends with its parent.
+        // The child is also a root token, but is revoked with its parent.
         assert_eq!(create("auth/token/create").await.0, 200);
         let (status, text) = revoke("auth/token/revoke-self", "{}", true).await;
         assert!(status == 400 && text.contains("its child token would also be revoked"), "{status} {text}");
-        assert_eq!(revoke("auth/token/revoke", other, true).await.0, 204, "its parent stays");
+        assert_eq!(revoke("auth/token/revoke", other, true).await.0, 204, "the parent remains");
 
         assert_eq!(create("auth/token/create-orphan").await.0, 200);
-        assert_eq!(revoke("auth/token/revoke-self", "{}", true).await.0, 204, "the orphan stays");
-        assert_eq!(ask(worker, "other", "PUT", "auth/token/revoke-self", "{}").await.0, 204, "nobody asked");
+        assert_eq!(revoke("auth/token/revoke-self", "{}", true).await.0, 204, "the orphan remains");
+        assert_eq!(ask(worker, "other", "PUT", "auth/token/revoke-self", "{}").await.0, 204, "no protection without the header");
     });
 }
 

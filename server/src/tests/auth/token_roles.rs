@@ -12,7 +12,7 @@ async fn done(worker: &Rc<Worker>, path: &str, body: &Value) -> Value {
 }
 
 #[test]
-fn renewals_keep_to_the_stricter_of_token_and_role() {
+fn renewal_uses_stricter_of_token_and_role_max_ttl() {
     on_a_node(async |worker, _| {
         for (own, of_role, seconds) in [("10m", "0", 600), ("0", "20m", 1200), ("10m", "20m", 600), ("1h", "20m", 1200)]
         {
@@ -24,7 +24,7 @@ fn renewals_keep_to_the_stricter_of_token_and_role() {
             let renewed = done(worker, "auth/token/renew", &json!({ "token": token, "increment": "5h" })).await;
             assert_eq!(renewed["auth"]["lease_duration"], seconds, "{own} {of_role}");
         }
-        // By now the role is stricter.
+        // The role becomes stricter after the token was issued.
         let made = done(worker, "auth/token/create/r", &json!({ "policies": ["default"], "ttl": "1m" })).await;
         done(worker, "auth/token/roles/r", &json!({ "token_explicit_max_ttl": "5m" })).await;
         let token = json!({ "token": made["auth"]["client_token"], "increment": "5h" });
@@ -33,7 +33,7 @@ fn renewals_keep_to_the_stricter_of_token_and_role() {
 }
 
 #[test]
-fn a_role_gives_what_its_caller_lacks_and_never_root() {
+fn role_grants_policies_caller_lacks_except_root() {
     on_a_node(async |worker, _| {
         let policy = r#"path "auth/token/create/*" { capabilities = ["update"] }"#;
         done(worker, "sys/policies/acl/starter", &json!({ "policy": policy })).await;

@@ -19,7 +19,7 @@ async fn login(worker: &Rc<Worker>, name: &str, password: &str) -> (u16, Value) 
 }
 
 #[test]
-fn a_password_becomes_a_token_and_is_nowhere_kept() {
+fn password_login_issues_token_and_is_audited() {
     on_a_node(async |worker, _| {
         enable(worker).await;
         let ann = json!({ "password": "correct horse", "token_policies": "app", "token_ttl": "1h" });
@@ -52,7 +52,7 @@ fn a_password_becomes_a_token_and_is_nowhere_kept() {
 }
 
 #[test]
-fn a_hash_of_another_server_is_replaced_when_its_password_is_known() {
+fn imported_hash_is_upgraded_on_login() {
     on_a_node(async |worker, _| {
         enable(worker).await;
         let mount = worker.tables().unwrap().mounts.get("auth/people/").unwrap().id;
@@ -80,7 +80,7 @@ fn a_hash_of_another_server_is_replaced_when_its_password_is_known() {
 }
 
 #[test]
-fn a_token_is_renewed_by_its_user_as_that_is_now() {
+fn renewal_uses_current_user_settings() {
     on_a_node(async |worker, _| {
         enable(worker).await;
         let user = "auth/people/users/ann";
@@ -99,12 +99,12 @@ fn a_token_is_renewed_by_its_user_as_that_is_now() {
         let (status, told) = renew().await;
         assert_eq!(status, 400);
         assert!(told["errors"][0].as_str().unwrap().contains("failed to renew entry"), "{told}");
-        assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200, "it lives on until its end");
+        assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 200, "the token stays valid until it expires");
     });
 }
 
 #[test]
-fn a_method_that_is_disabled_takes_its_tokens_along() {
+fn disabling_auth_method_revokes_its_tokens() {
     on_a_node(async |worker, _| {
         enable(worker).await;
         assert_eq!(
@@ -126,12 +126,12 @@ fn a_method_that_is_disabled_takes_its_tokens_along() {
             assert_eq!(ask(worker, token, "GET", "auth/token/lookup-self", "").await.0, 403);
         }
         enable(worker).await;
-        assert_eq!(login(worker, "ann", "x").await.0, 400, "another mount has no users of the one before");
+        assert_eq!(login(worker, "ann", "x").await.0, 400, "a new mount does not inherit the old mount's users");
     });
 }
 
 #[test]
-fn a_locked_name_is_listed_and_released() {
+fn locked_users_are_listed_and_unlocked() {
     on_a_node(async |worker, clock| {
         enable(worker).await;
         assert_eq!(write(worker, "auth/people/users/ann", json!({ "password": "x" })).await.0, 204);

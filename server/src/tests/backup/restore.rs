@@ -9,7 +9,7 @@ use keyward_peers::rows::NodeRow;
 use crate::testing::on_a_node;
 
 #[test]
-fn a_node_that_was_let_in_counts_before_raft_knows_it() {
+fn admitted_node_counts_as_member_before_raft_adds_it() {
     on_a_node(async |worker, _| {
         assert!(demand_target(worker, Target::AnyKeys).is_ok());
         let (facts, row) = (RefCell::new(Facts::of_server(&worker.app.barrier)), NodeRow::sample(2, "other"));

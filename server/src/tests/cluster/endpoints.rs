@@ -6,13 +6,13 @@ use keyward_raft::Role;
 use crate::testing::{ask, on_a_node};
 
 #[test]
-fn nobody_gets_a_vote_that_cannot_be_recorded_before() {
+fn promotion_fails_if_it_cannot_be_audited_first() {
     on_a_node(async |worker, _| {
         let node = worker.app.barrier.node();
         node.add_learner(9, "127.0.0.1:1").await.unwrap();
         let audit = worker.app.config.data.join("audit");
         std::fs::rename(&audit, worker.app.config.data.join("away")).unwrap();
-        // One that has not written to this file yet, and cannot open it any more.
+        // A worker that has not written to the audit file yet and can no longer open it.
         let other = Rc::new(Worker::new(std::sync::Arc::clone(&worker.app)).unwrap());
         let path = "sys/cluster/members/0000000000000009/promote";
         assert_eq!(ask(&other, "root", "POST", path, r#"{"force":true}"#).await.0, 503);

@@ -1,4 +1,4 @@
-//! Whole servers under each seal, whose last root token is gone.
+//! Root token generation under each seal type, on servers whose last root token was revoked.
 
 use std::net::SocketAddr;
 
@@ -12,7 +12,8 @@ use keyward_node::config::SealKind;
 
 const OTP: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// A server under this seal that was initialised with `init`, unsealed, and has no root token any more; what it was given.
+/// Starts a server with the given seal, initialises it with `init`, unseals it and revokes its root token. Also returns
+/// the init response.
 fn without_root(folder: &tempfile::TempDir, kind: SealKind, init: &Value) -> (Running, SocketAddr, Value) {
     let mut config = config(folder.path());
     config.seal.kind = kind;
@@ -51,7 +52,7 @@ fn assert_root(address: SocketAddr, token: &str) {
 }
 
 #[test]
-fn whoever_could_open_the_seal_gets_a_new_root_token() {
+fn generates_root_token_under_each_seal_type() {
     let shares = json!({ "secret_shares": 3, "secret_threshold": 2 });
     let recovery = json!({ "recovery_shares": 3, "recovery_threshold": 2 });
     let phrase = json!({ "passphrase": "correct horse" });
@@ -78,13 +79,13 @@ fn whoever_could_open_the_seal_gets_a_new_root_token() {
         assert_eq!(answer["complete"], json!(true), "{called}: {answer}");
         assert_root(address, &decode(&answer, OTP));
         let (_, after) = ask(address, "", "GET", "sys/generate-root/attempt", "");
-        assert_eq!((&after["started"], &after["nonce"]), (&json!(false), &json!("")), "it is over");
+        assert_eq!((&after["started"], &after["nonce"]), (&json!(false), &json!("")), "the attempt has ended");
         assert!(running.stop());
     }
 }
 
 #[test]
-fn what_opens_no_seal_gives_no_token() {
+fn rejects_invalid_requests_and_shares() {
     let folder = tempfile::tempdir().unwrap();
     let init = json!({ "secret_shares": 3, "secret_threshold": 2 });
     let (running, address, made) = without_root(&folder, SealKind::Shamir, &init);
@@ -104,7 +105,7 @@ fn what_opens_no_seal_gives_no_token() {
     let (status, text) = error(give(address, share(0), &json!("x")));
     assert!(status == 400 && text.starts_with("incorrect nonce") && !text.contains(nonce.as_str().unwrap()), "{text}");
 
-    // A share of somebody else's: nobody can say which one is wrong, so all are to be given again.
+    // A foreign share: the server cannot determine which share is wrong, so all must be submitted again.
     assert_eq!(give(address, share(0), &nonce).1["progress"], json!(1));
     let (status, text) = error(give(address, share(0), &nonce));
     assert!(status == 400 && text.contains("already been provided"), "{text}");
@@ -115,7 +116,7 @@ fn what_opens_no_seal_gives_no_token() {
     give(address, share(1), &nonce);
     assert_eq!(give(address, share(2), &nonce).1["complete"], json!(true));
 
-    // Sealed, nobody can be asked.
+    // The endpoint is unavailable while sealed.
     begin(address, OTP);
     running.app.seal();
     assert_eq!(ask(address, "", "GET", "sys/generate-root/attempt", "").0, 503);
@@ -123,7 +124,7 @@ fn what_opens_no_seal_gives_no_token() {
 }
 
 #[test]
-fn wrong_keys_of_strangers_do_not_hold_up_who_has_the_right_one() {
+fn wrong_keys_do_not_block_the_correct_key() {
     let folder = tempfile::tempdir().unwrap();
     let (running, address, _) = without_root(&folder, SealKind::KeyFile, &json!({}));
     let key = std::fs::read_to_string(running.app.config.key_file()).unwrap();
@@ -136,7 +137,7 @@ fn wrong_keys_of_strangers_do_not_hold_up_who_has_the_right_one() {
 }
 
 #[test]
-fn tools_of_openbao_find_the_answers_in_data_and_those_of_vault_get_its_tokens() {
+fn supports_openbao_responses_and_vault_token_format() {
     let folder = tempfile::tempdir().unwrap();
     let (running, address, _) = without_root(&folder, SealKind::KeyFile, &json!({}));
     let key = std::fs::read_to_string(running.app.config.key_file()).unwrap();
@@ -148,7 +149,7 @@ fn tools_of_openbao_find_the_answers_in_data_and_those_of_vault_get_its_tokens()
     let (_, done) = ask(address, "", "POST", &format!("{path}/update"), &body);
     assert_root(address, &decode(&done["data"], otp));
 
-    assert_eq!(ask(address, "", "DELETE", "sys/generate-root/attempt", "").0, 204, "none is under way");
+    assert_eq!(ask(address, "", "DELETE", "sys/generate-root/attempt", "").0, 204, "no attempt is in progress");
     let long = format!("{OTP}12");
     let nonce = begin(address, &long)["nonce"].clone();
     let token = decode(&give(address, &json!(key.trim()), &nonce).1, &long);
@@ -161,7 +162,7 @@ fn tools_of_openbao_find_the_answers_in_data_and_those_of_vault_get_its_tokens()
 }
 
 #[test]
-fn each_step_is_recorded_and_none_of_its_secrets() {
+fn each_step_is_audited_without_secrets() {
     let folder = tempfile::tempdir().unwrap();
     let (running, address, _) = without_root(&folder, SealKind::KeyFile, &json!({}));
     let key = std::fs::read_to_string(running.app.config.key_file()).unwrap();

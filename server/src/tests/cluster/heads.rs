@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::testing::on_a_node;
 
-/// A stream of `node` with `records` records, and its head.
+/// Creates an audit stream of `node` with `records` records. Returns its directory and signed head.
 fn stream(node: Id, incarnation: u64, key: u8, records: usize) -> (TempDir, SignedHead) {
     let folder = tempfile::tempdir().unwrap();
     let key = AuditKey::from_seed(&Secret::new([key; 32])).unwrap();
@@ -31,7 +31,7 @@ async fn given(worker: &Worker, node: Id, head: &SignedHead) -> Result<(), NotTa
 }
 
 #[test]
-fn heads_only_go_forward_and_only_their_node_moves_them() {
+fn heads_only_advance_and_only_by_their_own_node() {
     let (one, two) = (Id([1; 16]), Id([2; 16]));
     on_a_node(async |worker, _| {
         let (_, third) = stream(one, 1, 1, 3);
@@ -43,22 +43,22 @@ fn heads_only_go_forward_and_only_their_node_moves_them() {
 
         assert_eq!(given(worker, two, &third).await, Err(NotTaken::Foreign), "another node's stream");
         assert_eq!(given(worker, one, &fifth).await, Ok(()));
-        assert_eq!(given(worker, one, &fifth).await, Ok(()), "the same again says nothing new");
-        assert_eq!(given(worker, one, &third).await, Err(NotTaken::Older), "overtaken, or its end was cut off");
-        assert_eq!(given(worker, one, &other_fifth).await, Err(NotTaken::Contradicts), "another record at its place");
+        assert_eq!(given(worker, one, &fifth).await, Ok(()), "resubmitting is a no-op");
+        assert_eq!(given(worker, one, &third).await, Err(NotTaken::Older), "superseded or truncated");
+        assert_eq!(given(worker, one, &other_fifth).await, Err(NotTaken::Contradicts), "a different record at the same position");
         assert_eq!(given(worker, one, &forged).await, Err(NotTaken::Foreign), "signed with another key");
         assert_eq!(given(worker, one, &next).await, Ok(()), "the next incarnation");
         let (_, forged) = stream(one, 3, 9, 1);
-        assert_eq!(given(worker, one, &forged).await, Err(NotTaken::Foreign), "with another key than the one before");
+        assert_eq!(given(worker, one, &forged).await, Err(NotTaken::Foreign), "signed with a different key than the previous incarnation");
 
         let kept: Vec<_> = all(worker.reader()).unwrap().into_iter().map(|(head, _)| (head.stream, head.seq)).collect();
         assert_eq!(kept, [(fifth.stream, 5), (next.stream, 1)]);
-        assert_eq!(worker.app.journal().head(), records, "a head that is taken has no record");
+        assert_eq!(worker.app.journal().head(), records, "accepting a head writes no audit record");
     });
 }
 
 #[test]
-fn a_node_compares_its_stream_before_it_gives_a_head() {
+fn node_checks_its_stream_before_submitting_head() {
     on_a_node(async |worker, _| {
         let node = worker.app.cluster.node();
         let (_, remembered) = stream(node, 1, 1, 1000);
@@ -70,7 +70,7 @@ fn a_node_compares_its_stream_before_it_gives_a_head() {
 }
 
 #[test]
-fn a_cut_end_is_named_also_when_the_stream_has_grown_again() {
+fn detects_truncation_after_stream_has_regrown() {
     on_a_node(async |worker, _| {
         let (node, journal) = (worker.app.cluster.node(), worker.app.journal());
         let (_, remembered) = stream(node, 1, 1, 1);
@@ -94,12 +94,12 @@ fn heads_are_bounded() {
         let kept = all(worker.reader()).unwrap();
         assert_eq!(kept.len(), HEADS_MAX);
         let oldest = Id([1, 1, 1, 1, 1, 1, 1, 1, 0, 0, 0, 0, 0, 0, 0, 3]).to_string();
-        assert!(kept.iter().all(|(head, _)| *head.stream > *oldest), "the oldest are gone");
+        assert!(kept.iter().all(|(head, _)| *head.stream > *oldest), "the oldest heads are evicted");
     });
 }
 
 #[test]
-fn no_member_takes_a_head_from_another_or_its_own() {
+fn member_cannot_evict_own_or_other_heads() {
     let (one, two) = (Id([1; 16]), Id([2; 16]));
     let most = HEADS_MAX_OF_ONE as u64;
     on_a_node(async |worker, clock| {
@@ -117,10 +117,10 @@ fn no_member_takes_a_head_from_another_or_its_own() {
         let (_, longer) = stream(one, 1, 1, 9);
         assert_eq!(given(worker, one, &longer).await, Err(NotTaken::Foreign), "a stream that has ended");
         let (_, far) = stream(one, 5000, 1, 1);
-        assert_eq!(given(worker, one, &far).await, Err(NotTaken::Foreign), "an incarnation out of nowhere");
+        assert_eq!(given(worker, one, &far).await, Err(NotTaken::Foreign), "an incarnation too far ahead");
         for name in ["-1", "-01", "-00017", "-+17", "-"] {
             let other = SignedHead { stream: format!("{one}{name}"), ..far.clone() };
-            assert_eq!(given(worker, one, &other).await, Err(NotTaken::Foreign), "another name of the same: {name}");
+            assert_eq!(given(worker, one, &other).await, Err(NotTaken::Foreign), "non-canonical stream name: {name}");
         }
         let kept: Vec<_> = all(worker.reader()).unwrap().into_iter().map(|(head, _)| head.stream).collect();
         let own = (1..=most).map(|incarnation| keyward_audit::stream_name(one, incarnation));
@@ -129,7 +129,7 @@ fn no_member_takes_a_head_from_another_or_its_own() {
 }
 
 #[test]
-fn an_incarnation_that_was_passed_over_gets_no_head_any_more() {
+fn rejects_head_of_skipped_incarnation() {
     let node = Id([1; 16]);
     on_a_node(async |worker, _| {
         assert_eq!(given(worker, node, &stream(node, 3, 1, 1).1).await, Ok(()));
@@ -139,7 +139,7 @@ fn an_incarnation_that_was_passed_over_gets_no_head_any_more() {
 }
 
 #[test]
-fn with_another_key_a_stream_has_to_hold_what_is_remembered_of_it() {
+fn stream_must_contain_stored_head_after_key_change() {
     let node = Id([1; 16]);
     let key = |n: u8| AuditKey::from_seed(&Secret::new([n; 32])).unwrap();
     let open = |folder: &TempDir, n: u8| {
@@ -149,7 +149,7 @@ fn with_another_key_a_stream_has_to_hold_what_is_remembered_of_it() {
     on_a_node(async |worker, _| {
         let (folder, head) = stream(node, 1, 1, 6);
         assert_eq!(given(worker, node, &head).await, Ok(()));
-        assert_eq!(check_own(&open(&folder, 9), worker.reader()), Ok(6), "said in the log, and gone on");
+        assert_eq!(check_own(&open(&folder, 9), worker.reader()), Ok(6), "logged, but not an error");
         let (other, _) = stream(node, 1, 9, 3);
         let error = check_own(&open(&other, 9), worker.reader()).unwrap_err();
         assert!(error.contains("ends at record 3"), "{error}");
@@ -164,7 +164,7 @@ fn with_another_key_a_stream_has_to_hold_what_is_remembered_of_it() {
 }
 
 #[test]
-fn a_stream_that_is_not_what_is_remembered_is_told_apart() {
+fn detects_stream_that_differs_from_stored_head() {
     let node = Id([1; 16]);
     let key = |n: u8| AuditKey::from_seed(&Secret::new([n; 32])).unwrap();
     let open = |folder: &TempDir| {
@@ -173,7 +173,7 @@ fn a_stream_that_is_not_what_is_remembered_is_told_apart() {
     };
     on_a_node(async |worker, _| {
         let (folder, head) = stream(node, 1, 1, 6);
-        assert_eq!(check_own(&open(&folder), worker.reader()), Ok(0), "nothing is remembered");
+        assert_eq!(check_own(&open(&folder), worker.reader()), Ok(0), "no head is stored");
         assert_eq!(given(worker, node, &head).await, Ok(()));
         assert_eq!(check_own(&open(&folder), worker.reader()), Ok(6));
 

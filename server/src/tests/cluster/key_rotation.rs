@@ -3,7 +3,7 @@ use keyward_cluster::jobs::key_rotation::*;
 use crate::testing::{ask, on_a_node};
 
 #[test]
-fn the_keyring_is_rotated_when_its_time_has_come() {
+fn rotates_keyring_after_interval() {
     on_a_node(async |worker, clock| {
         let epoch = || worker.app.barrier.keyring().unwrap().active_epoch();
         let config = "sys/rotate/config";
@@ -14,12 +14,12 @@ fn the_keyring_is_rotated_when_its_time_has_come() {
         clock.advance(1);
         assert!(turn(worker).await.unwrap());
         assert_eq!(epoch(), 2);
-        assert!(!turn(worker).await.unwrap(), "once");
+        assert!(!turn(worker).await.unwrap(), "rotates only once");
         assert_eq!(ask(worker, "root", "GET", "secret/data/a", "").await.1["data"]["data"]["k"], "v");
 
         assert_eq!(ask(worker, "root", "POST", config, r#"{"enabled":false}"#).await.0, 204);
         clock.advance(10 * 86_400);
-        assert!(!turn(worker).await.unwrap(), "it is off");
+        assert!(!turn(worker).await.unwrap(), "rotation is disabled");
         assert_eq!(ask(worker, "root", "POST", config, r#"{"enabled":true}"#).await.0, 204);
         assert!(turn(worker).await.unwrap());
         assert_eq!(epoch(), 3);

@@ -1,4 +1,4 @@
-//! Whole nodes in one process: they join, and are refused, over their real ports.
+//! Cluster membership tests: several nodes in one process, connected over real ports.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -30,7 +30,7 @@ use keyward_peers::wire::Renew;
 use keyward_peers::wire::Why;
 use keyward_model::{OsEntropy, SystemClock};
 
-/// Turns of 50 ms that something may take.
+/// Maximum number of polls, 50 ms apart, before a wait times out.
 const TURNS_MAX: usize = 1200;
 
 pub(crate) fn config(folder: &Path, name: &str) -> Config {
@@ -41,7 +41,7 @@ pub(crate) fn config(folder: &Path, name: &str) -> Config {
     config
 }
 
-/// A node with an installation of its own, and its root token.
+/// Starts and initialises a single-node cluster. Returns the node and its root token.
 fn founder(folder: &Path, name: &str) -> (Running, String) {
     let running = boot::start(config(folder, name), None).unwrap();
     let (status, keys) = ask(running.app.config.listen.address, "", "POST", "sys/init", "{}");
@@ -68,7 +68,7 @@ pub(crate) fn join(config: &Config, token: &str) -> Result<(), JoinError> {
     join_client::join(config, token, &SystemClock, &OsEntropy)
 }
 
-/// Waits until it is so.
+/// Polls until `condition` is true. Panics on timeout.
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let (_never, pause) = mpsc::channel::<()>();
     for _ in 0..TURNS_MAX {
@@ -77,11 +77,11 @@ pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
         }
         pause.recv_timeout(Duration::from_millis(50)).ok();
     }
-    panic!("it did not come to this: {what}");
+    panic!("timed out waiting until: {what}");
 }
 
 pub(crate) fn until_voters(founder: &(Running, String), count: usize) {
-    until("all vote", || {
+    until("all members are voters", || {
         let members = members(founder);
         members.len() == count && members.iter().all(|member| member["role"] == "voter")
     });
@@ -95,7 +95,7 @@ fn why(result: Result<(), JoinError>) -> Why {
 }
 
 #[test]
-fn three_nodes_come_of_one_and_two_tokens() {
+fn forms_three_node_cluster_with_join_tokens() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     assert_eq!(members(&one).len(), 1);
@@ -107,14 +107,14 @@ fn three_nodes_come_of_one_and_two_tokens() {
         until_voters(&one, others.len() + 1);
     }
     for other in &others {
-        until("it unsealed itself with its own key", || !other.app.barrier.is_sealed());
+        until("the node is unsealed with its own key", || !other.app.barrier.is_sealed());
     }
     let members = members(&one);
     assert_eq!(members.iter().filter(|member| member["leader"] == json!(true)).count(), 1);
     let mut names: Vec<_> = members.iter().map(|member| member["name"].as_str().unwrap()).collect();
     names.sort_unstable();
     assert_eq!(names, ["one", "three", "two"]);
-    // What was given lies where a start looks for it; nothing of it is another node's.
+    // Each node has its own key file, at the path that startup reads.
     let key = |name: &str| std::fs::read(folder.path().join(name).join("seal/key")).unwrap();
     assert!(key("one") != key("two") && key("two") != key("three"));
 
@@ -123,13 +123,13 @@ fn three_nodes_come_of_one_and_two_tokens() {
     let data = two.app.config.data.clone();
     assert!(two.stop());
     let again = boot::start(Config { data, ..config(folder.path(), "two") }, None).unwrap();
-    assert!(!again.app.barrier.is_sealed(), "it had its seal at the start");
+    assert!(!again.app.barrier.is_sealed(), "the node unseals at startup");
     until_voters(&one, 3);
 
-    // Taken away: no row, no seal, no vote.
+    // Removal deletes the member's row, seal record and vote.
     let gone = again.app.cluster.node().to_uuid();
     let path = format!("sys/cluster/members/{gone}");
-    until("the others are heard", || ask(one.0.app.config.listen.address, &one.1, "DELETE", &path, "").0 == 204);
+    until("the other members are reachable", || ask(one.0.app.config.listen.address, &one.1, "DELETE", &path, "").0 == 204);
     until_voters(&one, 2);
     let records = keyward_state::seal::records(&one.0.app.store.reader().unwrap()).unwrap();
     assert_eq!(records.len(), 2);
@@ -142,7 +142,7 @@ fn three_nodes_come_of_one_and_two_tokens() {
 }
 
 #[test]
-fn a_removed_node_runs_for_as_long_as_its_word_is_needed() {
+fn removed_node_runs_until_removal_commits() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let two = config(folder.path(), "two");
@@ -150,7 +150,7 @@ fn a_removed_node_runs_for_as_long_as_its_word_is_needed() {
     let running = boot::start(two.clone(), None).unwrap();
     until_voters(&one, 2);
     let number = running.app.cluster.number();
-    // As a removal leaves it whose leader has not come to telling Raft.
+    // Simulate a removal that the leader has recorded but not yet submitted to Raft.
     let gone = format!("cluster/gone/{number:016x}").into_bytes();
     let app = &one.0.app;
     boot::on_this_thread(app, async |worker| {
@@ -161,23 +161,23 @@ fn a_removed_node_runs_for_as_long_as_its_word_is_needed() {
         put.await.map(drop).map_err(boot::BootError::from)
     })
     .unwrap();
-    until("it knows", || keyward_peers::rows::is_gone(&running.app.store.reader().unwrap(), number).unwrap());
+    until("the node sees its removal", || keyward_peers::rows::is_gone(&running.app.store.reader().unwrap(), number).unwrap());
     running.stop();
 
     let alone = Stopped::open(&two, Arc::new(OsEntropy)).unwrap_err().to_string();
-    assert!(alone.contains("was removed from the cluster"), "nobody goes on with it alone: {alone}");
+    assert!(alone.contains("was removed from the cluster"), "a removed node cannot be recovered as a single node: {alone}");
     let again = boot::start(two.clone(), None).unwrap();
     let path = format!("sys/cluster/members/{number:016x}?force=true");
     let remove = || ask(app.config.listen.address, &one.1, "DELETE", &path, "").0;
     until("the removal is committed", || remove() == 204);
-    until("it was told, and stops", || *again.failure().borrow());
+    until("the node is notified and stops", || *again.failure().borrow());
     until_voters(&one, 1);
     again.stop();
-    // Whether it is its log that says so or somebody else: it does not come back.
+    // The node cannot rejoin, whether it learns of the removal from its own log or from a peer.
     match boot::start(two, None) {
         Err(error) => assert!(error.to_string().contains("was removed from the cluster"), "{error}"),
         Ok(once_more) => {
-            until("it was told again", || *once_more.failure().borrow());
+            until("the node is notified again", || *once_more.failure().borrow());
             once_more.stop();
         }
     }
@@ -185,7 +185,7 @@ fn a_removed_node_runs_for_as_long_as_its_word_is_needed() {
 }
 
 #[test]
-fn a_removed_node_loses_its_links() {
+fn removal_closes_the_nodes_links() {
     use tokio::io::AsyncReadExt as _;
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
@@ -201,7 +201,7 @@ fn a_removed_node_loses_its_links() {
         let ended = async { while link.read(&mut [0; 64]).await.is_ok_and(|bytes| bytes > 0) {} };
         runtime.block_on(async { tokio::time::timeout(Duration::from_secs(seconds), ended).await }).is_ok()
     };
-    assert!(!ends_within(1), "it is a member, and need not say anything");
+    assert!(!ends_within(1), "a member's idle link stays open");
     let remove = || ask(one.0.app.config.listen.address, &one.1, "DELETE", "sys/cluster/members/two?force=true", "").0;
     until("the removal is committed", || remove() == 204);
     assert!(ends_within(60));
@@ -209,7 +209,7 @@ fn a_removed_node_loses_its_links() {
 }
 
 #[test]
-fn an_earlier_start_is_not_let_in_once_a_later_one_was_seen() {
+fn rejects_earlier_incarnation_after_seeing_later_one() {
     use tokio::io::AsyncReadExt as _;
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
@@ -217,13 +217,13 @@ fn an_earlier_start_is_not_let_in_once_a_later_one_was_seen() {
     join(&two, &token_of(&one, &json!({}))).unwrap();
     let running = boot::start(two.clone(), None).unwrap();
     until_voters(&one, 2);
-    until("it knows which start it is", || running.app.cluster.has_incarnation());
+    until("the node has its incarnation", || running.app.cluster.has_incarnation());
     running.stop();
-    // All that a copy of the folder has to show.
+    // The credentials that a copy of the data directory would have.
     let (held, trusted) = Held::read(&two.data.join("cluster")).unwrap().unwrap();
     let copied = Trust::new(held, &trusted).unwrap();
     let again = boot::start(two, None).unwrap();
-    until("it knows which start it is", || again.app.cluster.has_incarnation());
+    until("the node has its incarnation", || again.app.cluster.has_incarnation());
 
     let first = &one.0.app.cluster;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -232,25 +232,25 @@ fn an_earlier_start_is_not_let_in_once_a_later_one_was_seen() {
         runtime.block_on(async {
             let dialled = dial(trust, Lane::Raft, first.number(), &first.address().unwrap()).await;
             if let Ok(mut stream) = dialled {
-                drop(stream.read(&mut [0]).await); // whoever is let in is waited for to say what it wants
+                drop(stream.read(&mut [0]).await); // an accepted connection stays open, awaiting a request
             }
         });
         first.closed() > before
     };
-    until("the copy is not let in", || is_refused(&copied));
-    assert!(!is_refused(&again.app.cluster.trust().unwrap()), "the node is");
+    until("the copy is rejected", || is_refused(&copied));
+    assert!(!is_refused(&again.app.cluster.trust().unwrap()), "the node itself is accepted");
     until_voters(&one, 2);
     again.stop();
     one.0.stop();
 }
 
 #[test]
-fn a_token_lets_in_one_node_once_in_its_time() {
+fn join_token_is_single_use_and_expires() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let token = token_of(&one, &json!({}));
 
-    // Two at once with one token.
+    // Two concurrent joins with one token.
     let racing: Vec<_> = ["a", "b"]
         .map(|name| {
             let (config, token) = (config(folder.path(), name), token.clone());
@@ -263,34 +263,34 @@ fn a_token_lets_in_one_node_once_in_its_time() {
     assert_eq!(racing.into_iter().find(Result::is_err).map(why), Some(Why::Token));
     assert_eq!(why(join(&config(folder.path(), "c"), &token)), Why::Token, "used");
 
-    // One that was never made, and one whose secret is another.
+    // A token that the cluster never issued.
     let parsed = JoinToken::parse(&token_of(&one, &json!({}))).unwrap();
     let forged = parsed.forged(&SeededEntropy::new(1)).text().unwrap();
     assert_eq!(why(join(&config(folder.path(), "c"), forged.expose())), Why::Token, "forged");
 
-    // For another name.
+    // A token issued for another node name.
     let named = token_of(&one, &json!({ "name": "d" }));
     assert_eq!(why(join(&config(folder.path(), "c"), &named)), Why::Name);
 
-    // Ended, by the clock of the cluster and by that of the node.
+    // An expired token, first by the cluster's clock, then by the node's.
     let short = token_of(&one, &json!({ "ttl": "1s" }));
     let ends = JoinToken::parse(&short).unwrap().expires;
-    until("it ended", || SystemClock.now() > ends);
+    until("the token has expired", || SystemClock.now() > ends);
     let behind = ManualClock::new(ends.plus_seconds(-1));
     let late = join_client::join(&config(folder.path(), "c"), &short, &behind, &OsEntropy);
-    assert!(matches!(why(late), Why::Expired | Why::Token), "its row may be gone already");
+    assert!(matches!(why(late), Why::Expired | Why::Token), "its row may already be deleted");
     assert!(matches!(join(&config(folder.path(), "c"), &short), Err(JoinError::Expired(_))));
 
-    // A clock that is far off.
+    // A large clock skew.
     let off = ManualClock::new(SystemClock.now().plus_seconds(-1000));
     let skewed = join_client::join(&config(folder.path(), "c"), &token_of(&one, &json!({})), &off, &OsEntropy);
     assert_eq!(why(skewed), Why::Clock);
-    assert!(!folder.path().join("c").exists(), "who was refused has written nothing");
+    assert!(!folder.path().join("c").exists(), "a rejected node writes no files");
     one.0.stop();
 }
 
 #[test]
-fn another_cluster_and_old_data_are_told_apart() {
+fn join_reports_wrong_cluster_and_existing_data() {
     let folder = tempfile::tempdir().unwrap();
     let (one, other) = (founder(folder.path(), "one"), founder(folder.path(), "other"));
     let ours = JoinToken::parse(&token_of(&one, &json!({}))).unwrap();
@@ -317,7 +317,7 @@ fn another_cluster_and_old_data_are_told_apart() {
     std::fs::write(folder.path().join("full/x"), "x").unwrap();
     assert!(said("full").contains("not empty"), "{}", said("full"));
 
-    // A folder that was copied from a member is not taken for one.
+    // Cluster files copied from a member are rejected.
     let copy = folder.path().join("copy");
     std::fs::create_dir_all(copy.join("cluster")).unwrap();
     for name in ["cluster.json", "node.pem", "ca.pem"] {
@@ -330,7 +330,7 @@ fn another_cluster_and_old_data_are_told_apart() {
 }
 
 #[test]
-fn who_makes_no_sense_is_closed_and_counted() {
+fn malformed_connections_are_closed_and_counted() {
     use std::io::{Read as _, Write as _};
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
@@ -341,17 +341,17 @@ fn who_makes_no_sense_is_closed_and_counted() {
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         stream.write_all(bytes).unwrap();
         let mut rest = Vec::new();
-        drop(stream.read_to_end(&mut rest)); // an alert at most, then the end
+        drop(stream.read_to_end(&mut rest)); // at most a TLS alert, then EOF
         assert!(rest.len() < 64);
     }
     until("all were counted", || one.0.app.cluster.closed() >= 3);
-    // After all that a node still joins.
+    // A node can still join afterwards.
     join(&config(folder.path(), "two"), token.text().unwrap().expose()).unwrap();
     one.0.stop();
 }
 
 #[test]
-fn a_wrong_token_can_be_tried_ten_times_a_minute() {
+fn limits_invalid_join_tokens_to_ten_per_minute() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let cluster = &one.0.app.cluster;
@@ -365,7 +365,7 @@ fn a_wrong_token_can_be_tried_ten_times_a_minute() {
     one.0.stop();
 }
 
-/// Passes on whatever comes, but no answer to what is asked after the handshake.
+/// Starts a TCP proxy to `to` that forwards the handshake and the request but drops the response. Returns its address.
 fn deaf_line(to: String) -> String {
     use std::io::{Read as _, Write as _};
     use std::net::{Shutdown, TcpListener, TcpStream};
@@ -392,7 +392,7 @@ fn deaf_line(to: String) -> String {
         });
         let mut buffer = [0; 16 << 10];
         while let Ok(count @ 1..) = near.read(&mut buffer) {
-            // After the other side's part of the handshake comes what is asked.
+            // Client data that follows the server's part of the handshake is the request.
             asked.store(answered.load(Ordering::SeqCst), Ordering::SeqCst);
             far.write_all(&buffer[..count]).unwrap();
         }
@@ -402,7 +402,7 @@ fn deaf_line(to: String) -> String {
 }
 
 #[test]
-fn whoever_did_not_hear_the_answer_asks_again() {
+fn join_can_be_retried_after_lost_response() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let two = config(folder.path(), "two");
@@ -413,16 +413,16 @@ fn whoever_did_not_hear_the_answer_asks_again() {
     assert!(matches!(error, JoinError::Unreachable(_)), "{error}");
     let key = std::fs::read_to_string(two.key_file()).unwrap();
     let kept = std::fs::read_to_string(two.data.join("cluster/joining.json")).unwrap();
-    assert!(!key.trim().is_empty() && !kept.contains(key.trim()), "the key is in its file alone");
-    until("it is a member", || members(&one).len() == 2);
+    assert!(!key.trim().is_empty() && !kept.contains(key.trim()), "the key is stored only in the key file");
+    until("the node is a member", || members(&one).len() == 2);
     let awaited = |member: &Value| member["awaited_until"].is_string();
     assert_eq!(members(&one).iter().filter(|member| awaited(member)).count(), 1);
     let error = boot::start(config(folder.path(), "two"), None).unwrap_err().to_string();
     assert!(error.contains("--join once more"), "{error}");
 
-    // Somebody else with the same token is nobody.
+    // Another node cannot use the same token.
     assert_eq!(why(join(&config(folder.path(), "three"), &text)), Why::Token);
-    // The same node gets what it did not hear, and again when it asks again.
+    // The same node receives the lost response, on every retry.
     join(&two, &text).unwrap();
     join(&two, &text).unwrap();
     assert_eq!(members(&one).len(), 2);
@@ -430,37 +430,37 @@ fn whoever_did_not_hear_the_answer_asks_again() {
     assert_eq!(records.len(), 2, "one seal each");
     let running = boot::start(two, None).unwrap();
     until_voters(&one, 2);
-    until("it was heard of", || !members(&one).iter().any(awaited));
+    until("the node has connected", || !members(&one).iter().any(awaited));
     running.stop();
     one.0.stop();
 }
 
 #[test]
-fn a_no_takes_nothing_back_that_may_have_been_a_yes_before() {
+fn rejection_keeps_join_state_if_earlier_attempt_may_have_succeeded() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let two = config(folder.path(), "two");
     let mut token = JoinToken::parse(&token_of(&one, &json!({}))).unwrap().forged(&SeededEntropy::new(1));
     let real = token.addresses[0].clone();
     assert_eq!(why(join(&two, token.text().unwrap().expose())), Why::Token);
-    assert!(!two.data.exists(), "nothing is left where all said no");
+    assert!(!two.data.exists(), "no files remain if every address rejected the join");
     token.addresses = vec![deaf_line(real.clone()), real];
     assert_eq!(why(join(&two, token.text().unwrap().expose())), Why::Token);
-    assert!(two.data.join("cluster/joining.json").exists(), "the first one may have let it in");
+    assert!(two.data.join("cluster/joining.json").exists(), "the first attempt may have succeeded");
     one.0.stop();
 }
 
 #[test]
-fn whoever_asked_with_a_token_that_ended_goes_on_with_a_new_one() {
+fn interrupted_join_resumes_with_new_token() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let two = config(folder.path(), "two");
     let mut token = JoinToken::parse(&token_of(&one, &json!({}))).unwrap();
     token.addresses = vec![deaf_line(token.addresses[0].clone())];
     join(&two, token.text().unwrap().expose()).unwrap_err();
-    until("it is a member", || members(&one).len() == 2);
+    until("the node is a member", || members(&one).len() == 2);
     join(&two, &token_of(&one, &json!({}))).unwrap();
-    assert_eq!(members(&one).len(), 2, "still the same one");
+    assert_eq!(members(&one).len(), 2, "no duplicate member");
     let running = boot::start(two, None).unwrap();
     until_voters(&one, 2);
     running.stop();
@@ -468,7 +468,7 @@ fn whoever_asked_with_a_token_that_ended_goes_on_with_a_new_one() {
 }
 
 #[test]
-fn a_node_alone_is_replaced_and_its_successor_not_before_that() {
+fn replaces_single_node_and_rejects_chained_replacement() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let two = config(folder.path(), "two");
@@ -478,7 +478,7 @@ fn a_node_alone_is_replaced_and_its_successor_not_before_that() {
     assert!(status == 400 && answer.to_string().contains("is still replacing another member"), "{status} {answer}");
 
     let two = boot::start(two, None).unwrap();
-    until("the new one is the cluster", || {
+    until("the replacement is the only member", || {
         let (status, answer) = ask(two.app.config.listen.address, &one.1, "GET", "sys/cluster/members", "");
         let members = answer["data"]["members"].as_array().filter(|_| status == 200);
         members.is_some_and(|members| members.len() == 1 && members[0]["name"] == "two")
@@ -488,7 +488,7 @@ fn a_node_alone_is_replaced_and_its_successor_not_before_that() {
 }
 
 #[test]
-fn whoever_never_comes_up_is_a_member_no_more() {
+fn removes_member_that_never_starts() {
     let folder = tempfile::tempdir().unwrap();
     let mut brief = config(folder.path(), "one");
     brief.cluster.arrive_s = 1;
@@ -497,14 +497,14 @@ fn whoever_never_comes_up_is_a_member_no_more() {
     assert_eq!(status, 200, "{keys}");
     let one = (running, keys["root_token"].as_str().unwrap().to_owned());
     join(&config(folder.path(), "two"), &token_of(&one, &json!({}))).unwrap();
-    until("it is gone", || members(&one).len() == 1);
+    until("the member is removed", || members(&one).len() == 1);
     let records = keyward_state::seal::records(&one.0.app.store.reader().unwrap()).unwrap();
-    assert_eq!(records.len(), 1, "its seal, too");
+    assert_eq!(records.len(), 1, "its seal record is removed too");
     one.0.stop();
 }
 
 #[test]
-fn certificates_are_renewed_over_the_wire_whoever_holds_the_join_lane() {
+fn renews_certificates_while_join_lane_is_full() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
     let folder = tempfile::tempdir().unwrap();
@@ -520,7 +520,7 @@ fn certificates_are_renewed_over_the_wire_whoever_holds_the_join_lane() {
     let two = boot::start(two, None).unwrap();
     until_voters(&one, 2);
 
-    // Strangers on the join lane of the leader, more than it has places for, who come again when they are closed.
+    // Unauthenticated clients fill the leader's join lane beyond its limit and reconnect when closed.
     let token = JoinToken::parse(&text).unwrap();
     let over = Arc::new(AtomicBool::new(false));
     let strangers: Vec<_> = (0..12)
@@ -532,7 +532,7 @@ fn certificates_are_renewed_over_the_wire_whoever_holds_the_join_lane() {
                 while !over.load(Ordering::SeqCst) {
                     let mut connection = rustls::ClientConnection::new(Arc::clone(&client), name.clone()).unwrap();
                     let mut stream = std::net::TcpStream::connect(&address).unwrap();
-                    // It says nothing until it is closed.
+                    // Send nothing until the server closes the connection.
                     drop(rustls::Stream::new(&mut connection, &mut stream).read(&mut [0]));
                 }
             })
@@ -542,11 +542,11 @@ fn certificates_are_renewed_over_the_wire_whoever_holds_the_join_lane() {
     let until_s = |node: &Running| node.app.cluster.trust().unwrap().held().facts.until_s;
     let term = || one.0.app.barrier.node().status().term;
     let (first, before) = ([&one.0, &two].map(until_s), term());
-    until("both have a later one", || until_s(&one.0) > first[0] && until_s(&two) > first[1]);
+    until("both certificates are renewed", || until_s(&one.0) > first[0] && until_s(&two) > first[1]);
     let second = until_s(&two);
-    until("the follower has one after that", || until_s(&two) > second);
-    assert_eq!(term(), before, "no link broke over it");
-    until("the members tell of it", || {
+    until("the follower's certificate is renewed again", || until_s(&two) > second);
+    assert_eq!(term(), before, "renewal caused no election");
+    until("the member list shows the new expiry", || {
         let ends = |member: &Value| member["certificate_until"].as_str().unwrap().to_owned();
         let shown = keyward_model::Timestamp(second * 1_000_000_000).rfc3339();
         members(&one).iter().all(|member| ends(member) > shown)
@@ -558,7 +558,7 @@ fn certificates_are_renewed_over_the_wire_whoever_holds_the_join_lane() {
 }
 
 #[test]
-fn a_node_that_was_removed_and_leads_lets_another_lead_and_ends() {
+fn removed_leader_steps_down_and_stops() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(folder.path(), "one");
     let others = ["two", "three"].map(|name| {
@@ -568,19 +568,20 @@ fn a_node_that_was_removed_and_leads_lets_another_lead_and_ends() {
     });
     until_voters(&one, 3);
     for other in &others {
-        until("it unsealed itself", || !other.0.app.barrier.is_sealed());
+        until("the node is unsealed", || !other.0.app.barrier.is_sealed());
     }
     let app = &one.0.app;
     assert!(app.barrier.node().leads());
-    // As when the row of a member goes and its leader dies, and this one leads next: only another leader can let it go.
+    // Simulate a leader that dies after deleting a member's row, with that member elected next. Only another leader can
+    // complete the removal.
     let written = boot::on_this_thread(app, async |worker| {
         let facts = std::cell::RefCell::new(Facts::of_server(&app.barrier));
         Ok(worker.write(&facts, |draft| Ok(keyward_peers::rows::remove_node(draft, app.cluster.number())?)).await)
     });
     assert!(written.unwrap().unwrap().0);
     let leads = |other: &(Running, String)| other.0.app.barrier.node().leads();
-    until("another one leads", || others.iter().any(leads));
-    until("it hears that it was removed", || *one.0.failure().borrow());
+    until("another node is leader", || others.iter().any(leads));
+    until("the node learns of its removal", || *one.0.failure().borrow());
     assert!(!one.0.app.barrier.node().leads());
     until_voters(&others[0], 2);
     one.0.stop();
@@ -589,20 +590,20 @@ fn a_node_that_was_removed_and_leads_lets_another_lead_and_ends() {
     }
 }
 
-/// A founder, and another one; both vote, and are as they shall stay.
+/// Starts a two-node cluster and waits until both nodes are voters, unsealed and have their incarnation.
 fn two_voters(folder: &Path) -> ((Running, String), Running) {
     let one = founder(folder, "one");
     let two = config(folder, "two");
     join(&two, &token_of(&one, &json!({}))).unwrap();
     let two = boot::start(two, None).unwrap();
     until_voters(&one, 2);
-    until("it unsealed itself", || !two.app.barrier.is_sealed());
-    until("both know which start they are", || [&one.0, &two].iter().all(|node| node.app.cluster.has_incarnation()));
+    until("the node is unsealed", || !two.app.barrier.is_sealed());
+    until("both nodes have their incarnation", || [&one.0, &two].iter().all(|node| node.app.cluster.has_incarnation()));
     (one, two)
 }
 
 #[test]
-fn a_member_that_lost_its_log_and_its_state_does_not_vote_again() {
+fn member_without_log_and_state_cannot_vote_again() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(folder.path());
     two.stop();
@@ -613,32 +614,32 @@ fn a_member_that_lost_its_log_and_its_state_does_not_vote_again() {
     one.0.stop();
 }
 
-/// Lets the second one lead, whose state lacks what was committed before for as long as what is given back is held; with a
-/// join token that is not known there.
+/// Makes the second node leader while its state lags behind the committed log. Returns a guard that maintains the lag,
+/// and a join token that the node has not applied yet.
 fn lead_lacking_something<'a>(one: &(Running, String), two: &'a Running) -> (impl Drop + use<'a>, String) {
     let held = two.app.hold_state();
     let token = token_of(one, &json!({}));
     assert_eq!(ask(one.0.app.config.listen.address, &one.1, "PUT", "sys/step-down", "{}").0, 204);
     let node = two.app.barrier.node();
-    until("the second leads", || node.leads());
+    until("the second node is leader", || node.leads());
     assert_eq!(node.settled_term(), None);
     (held, token)
 }
 
 #[test]
-fn whoever_leads_and_lacks_something_steps_down_when_told() {
+fn lagging_leader_steps_down_on_request() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(folder.path());
     for asked in [&two, &one.0] {
         let (held, _) = lead_lacking_something(&one, &two);
         let step_down = |token| ask(asked.app.config.listen.address, token, "PUT", "sys/step-down", "{}").0;
-        // Just elected it lacks something for a moment, which may be the end of the token that asks.
+        // A new leader normally lags briefly, and the missing entries may revoke the caller's token.
         assert_eq!(step_down(&one.1), 503);
         let node = two.app.barrier.node();
-        until("it is stuck", || node.unsettled_for().is_some_and(|time| time >= UNSETTLED_MIN));
-        assert_eq!(step_down("nobody's"), 503, "who may ask is not known there yet");
+        until("the leader is stuck", || node.unsettled_for().is_some_and(|time| time >= UNSETTLED_MIN));
+        assert_eq!(step_down("nobody's"), 503, "a lagging leader cannot reject an unknown token");
         assert_eq!(step_down(&one.1), 204);
-        until("the first one leads", || one.0.app.barrier.node().settled_term().is_some());
+        until("the first node is leader", || one.0.app.barrier.node().settled_term().is_some());
         token_of(&one, &json!({}));
         drop(held);
     }
@@ -647,7 +648,7 @@ fn whoever_leads_and_lacks_something_steps_down_when_told() {
 }
 
 #[test]
-fn whoever_leads_and_lacks_something_refuses_nobody_for_it() {
+fn lagging_leader_does_not_reject_on_stale_state() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(folder.path());
     let number = one.0.app.cluster.number();
@@ -655,7 +656,7 @@ fn whoever_leads_and_lacks_something_refuses_nobody_for_it() {
     let three = config(folder.path(), "three");
     std::thread::scope(|scope| {
         let joining = scope.spawn(|| join(&three, &token));
-        // A member whose last start is not known there yet.
+        // A member whose latest incarnation the leader has not applied yet.
         let issued = boot::on_this_thread(&two.app, async |worker| {
             let said = Renew {
                 csr: String::new(),
@@ -668,7 +669,7 @@ fn whoever_leads_and_lacks_something_refuses_nobody_for_it() {
             Ok(renewal::issue(&worker, number, &[], &said).await)
         });
         assert!(matches!(issued.unwrap(), Err(Refusal::NotLeader)));
-        assert!(!joining.is_finished(), "it asks again");
+        assert!(!joining.is_finished(), "the join is retried");
         drop(held);
         joining.join().unwrap().unwrap();
     });
@@ -677,7 +678,7 @@ fn whoever_leads_and_lacks_something_refuses_nobody_for_it() {
 }
 
 #[test]
-fn whoever_finds_its_data_damaged_leaves_the_lead_to_others() {
+fn leader_with_corrupt_data_steps_down() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(folder.path());
     let ask_at = |node: &Running, method, path: &str, body: &str| {
@@ -697,8 +698,8 @@ fn whoever_finds_its_data_damaged_leaves_the_lead_to_others() {
     let two = boot::start(config(folder.path(), "two"), None).unwrap();
     until_voters(&one, 2);
     let leads = |node: &Running| node.app.barrier.node().settled_term().is_some();
-    // It may lead already: while it was away the first one had no majority.
-    until("the second leads", || {
+    // It may already be leader: the first node had no quorum while it was down.
+    until("the second node is leader", || {
         if leads(&one.0) {
             ask_at(&one.0, "PUT", "sys/step-down", "{}");
         }
@@ -706,14 +707,14 @@ fn whoever_finds_its_data_damaged_leaves_the_lead_to_others() {
     });
     assert_eq!((ask_at(&two, "GET", "secret/data/none", ""), two.app.damage.get()), (404, 0));
     assert_eq!((ask_at(&two, "GET", "secret/data/s", ""), two.app.damage.get()), (500, 1));
-    until("the first leads again", || leads(&one.0));
+    until("the first node is leader again", || leads(&one.0));
     assert_eq!(ask_at(&one.0, "GET", "secret/data/s", ""), 200);
     two.stop();
     one.0.stop();
 }
 
 #[test]
-fn what_a_node_cannot_tell_for_being_far_behind_its_leader_tells() {
+fn lagging_follower_forwards_reads_to_leader() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(folder.path());
     let ask_at = |node: &Running, method, path: &str, body: &str| {
@@ -731,7 +732,7 @@ fn what_a_node_cannot_tell_for_being_far_behind_its_leader_tells() {
 }
 
 #[test]
-fn whoever_leads_next_seals_anew_what_a_rotation_left() {
+fn new_leader_finishes_rewrap_after_rotation() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(folder.path());
     let ask = |method, path: &str, body: &str| ask(one.0.app.config.listen.address, &one.1, method, path, body).0;
@@ -739,15 +740,15 @@ fn whoever_leads_next_seals_anew_what_a_rotation_left() {
     assert_eq!(ask("PUT", "secret/data/s", r#"{"data":{"a":1}}"#), 200);
     assert_eq!(ask("PUT", "sys/rotate", "{}"), 204);
     assert_eq!(ask("PUT", "sys/step-down", "{}"), 204);
-    until("the second leads", || two.app.barrier.node().settled_term().is_some());
-    until("all is sealed by the new epoch", || rewrap::is_done(&two.app.store.reader().unwrap(), 2));
+    until("the second node is leader", || two.app.barrier.node().settled_term().is_some());
+    until("all data is encrypted under the new epoch", || rewrap::is_done(&two.app.store.reader().unwrap(), 2));
     assert_eq!(ask("GET", "secret/data/s", ""), 200);
     two.stop();
     one.0.stop();
 }
 
 #[test]
-fn whoever_leads_again_decides_on_what_was_written_meanwhile() {
+fn reelected_leader_sees_intervening_writes() {
     let folder = tempfile::tempdir().unwrap();
     let (one, two) = two_voters(folder.path());
     let ask = |method, path: &str, body: &str| ask(one.0.app.config.listen.address, &one.1, method, path, body);
@@ -757,7 +758,7 @@ fn whoever_leads_again_decides_on_what_was_written_meanwhile() {
     };
     let hand_over_to = |node: &Running| {
         assert_eq!(ask("PUT", "sys/step-down", "{}").0, 204);
-        until("the other one leads", || node.app.barrier.node().settled_term().is_some());
+        until("the other node is leader", || node.app.barrier.node().settled_term().is_some());
     };
     assert_eq!(ask("POST", "sys/mounts/secret", r#"{"type":"kv","options":{"version":"2"}}"#).0, 204);
     assert_eq!(write(0).0, 200);

@@ -1,4 +1,5 @@
-//! Two nodes in one process: the second is unsealed by the first. Then somebody speaks in its name, or in what was its name.
+//! Peer unsealing with two nodes in one process. The first unseals the second; further requests then use the second
+//! node's current and earlier certificates.
 
 use std::io;
 
@@ -30,7 +31,7 @@ fn helpful(config: Config) -> Config {
     config
 }
 
-/// A founder that was unsealed by its one share, and its root token.
+/// Starts a single-node cluster and unseals it with its only share. Returns the node and its root token.
 fn founder(config: Config) -> (Running, String) {
     let running = boot::start(config, None).unwrap();
     let address = running.app.config.listen.address;
@@ -42,7 +43,7 @@ fn founder(config: Config) -> (Running, String) {
     (running, keys["root_token"].as_str().unwrap().to_owned())
 }
 
-/// What the giver says to whoever has this certificate.
+/// Requests the unseal key from `peer` with the certificate `held`.
 fn say(giver: &Running, held: &Held, trusted: &[CertificateDer<'static>], asked: Generation) -> io::Result<()> {
     let trust = Trust::new(held.clone(), trusted).unwrap();
     let number = giver.app.cluster.number();
@@ -63,15 +64,15 @@ fn assert_refused(said: io::Result<()>, why: &str) {
 }
 
 #[test]
-fn only_the_last_start_of_a_member_with_the_same_seals_gets_the_key_and_not_too_often() {
+fn peer_unseal_needs_current_member_and_generation_and_is_rate_limited() {
     let folder = tempfile::tempdir().unwrap();
     let one = founder(helpful(config(folder.path(), "one")));
-    until("the founder leads", || one.0.app.barrier.node().leads());
+    until("the founder is leader", || one.0.app.barrier.node().leads());
     let second = helpful(config(folder.path(), "two"));
     join(&second, &token_of(&one, &json!({}))).unwrap();
     let (first_held, trusted) = Held::read(&second.data.join("cluster")).unwrap().unwrap();
     let two = boot::start(second, None).unwrap();
-    until("the second was unsealed", || !two.app.barrier.is_sealed());
+    until("the second node is unsealed", || !two.app.barrier.is_sealed());
     until_voters(&one, 2);
 
     let generation = seal::generation(&one.0.app.store.reader().unwrap()).unwrap().unwrap();
@@ -84,9 +85,9 @@ fn only_the_last_start_of_a_member_with_the_same_seals_gets_the_key_and_not_too_
     ] {
         assert_refused(say(&one.0, &held, &trusted, other), "changed meanwhile");
     }
-    // A certificate of an earlier start: a copy of the folder has one.
+    // A certificate of an earlier incarnation, as in a copy of the data directory.
     assert_refused(say(&one.0, &first_held, &trusted, generation), "a later start");
-    // Somebody who says something else is closed, without an answer.
+    // A malformed request closes the connection without a response.
     let trust = Trust::new(held.clone(), &trusted).unwrap();
     let address = one.0.app.cluster.address().unwrap();
     let rubbish = run(async {
@@ -99,18 +100,19 @@ fn only_the_last_start_of_a_member_with_the_same_seals_gets_the_key_and_not_too_
     let said = (0..32).find_map(|_| say(&one.0, &held, &trusted, generation).err()).unwrap();
     assert!(said.to_string().contains("too many requests"), "{said}");
 
-    // As if a rotated keyring had not opened: it asks nobody now, and would after its next start.
+    // Simulate a rotated keyring that failed to decrypt: the node does not request the key now, but would after a
+    // restart.
     two.app.barrier.seal();
     let of_second = two.app.config.listen.address;
     let (_, stands) = ask(of_second, "", "GET", "sys/seal-status", "");
     assert_eq!((&stands["sealed"], &stands["keyward_peer_unseal"]), (&json!(true), &json!("idle")));
     let (status, told) = ask(of_second, "", "PUT", "sys/seal", "{}");
-    assert_eq!(status, 503, "nobody may think that it stays sealed: {told}");
+    assert_eq!(status, 503, "must not suggest that the node stays sealed: {told}");
 
-    // Removed: its certificate is good for a day, and opens nothing.
+    // After removal the certificate is still valid for a day, but no longer obtains the key.
     let gone = two.app.cluster.node().to_uuid();
     let address = one.0.app.config.listen.address;
-    until("it is removed", || ask(address, &one.1, "DELETE", &format!("sys/cluster/members/{gone}"), "").0 == 204);
+    until("the node is removed", || ask(address, &one.1, "DELETE", &format!("sys/cluster/members/{gone}"), "").0 == 204);
     until("one member is left", || one.0.app.barrier.node().members().len() == 1);
     one.0.app.cluster.turns.forget();
     assert_refused(say(&one.0, &held, &trusted, generation), "not a member");

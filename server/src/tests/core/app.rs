@@ -1,4 +1,4 @@
-//! Times in rows, against clocks that do not agree; and commands that nobody waits for.
+//! Stored timestamps under clock skew, and commands whose caller has stopped waiting.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -19,7 +19,7 @@ use crate::testing::{ask, on_a_node};
 
 const DAY_S: i64 = 86_400;
 
-/// A new version of `secret/data/<name>`; the moment that it is stamped with.
+/// Writes a new version of `secret/data/<name>` and returns its creation time.
 async fn write(worker: &std::rc::Rc<Worker>, name: &str) -> Timestamp {
     let (status, told) = ask(worker, "root", "PUT", &format!("secret/data/{name}"), r#"{"data":{"k":"v"}}"#).await;
     assert_eq!(status, 200, "{told}");
@@ -27,9 +27,9 @@ async fn write(worker: &std::rc::Rc<Worker>, name: &str) -> Timestamp {
 }
 
 #[test]
-fn what_was_deleted_is_gone_by_every_clock() {
+fn deletion_holds_despite_clock_skew() {
     on_a_node(async |worker, clock| {
-        // The clock of whoever led went before: by less than stamps are followed, and by more.
+        // The leader's clock was ahead: once within the skew that timestamps follow, once beyond it.
         for (ahead_s, name) in [(240, "a"), (20 * DAY_S, "b")] {
             let (data, below) = (format!("secret/data/{name}"), format!("secret/delete/{name}"));
             write(worker, name).await;
@@ -49,7 +49,7 @@ fn what_was_deleted_is_gone_by_every_clock() {
 }
 
 #[test]
-fn a_deletion_that_was_due_by_another_clock_is_done_by_a_delete() {
+fn delete_makes_scheduled_deletion_final_despite_clock_skew() {
     on_a_node(async |worker, clock| {
         let settings = r#"{"delete_version_after":"100s"}"#;
         assert_eq!(ask(worker, "root", "POST", "secret/metadata/s", settings).await.0, 204);
@@ -63,7 +63,7 @@ fn a_deletion_that_was_due_by_another_clock_is_done_by_a_delete() {
 }
 
 #[test]
-fn what_has_ended_by_the_time_of_the_log_has_ended() {
+fn expiry_follows_log_time() {
     on_a_node(async |worker, _| {
         let settings = r#"{"delete_version_after":"100s"}"#;
         assert_eq!(ask(worker, "root", "POST", "secret/metadata/s", settings).await.0, 204);
@@ -73,7 +73,7 @@ fn what_has_ended_by_the_time_of_the_log_has_ended() {
         let own = async || ask(worker, "t", "GET", "auth/token/lookup-self", "").await.0;
         let read = async || ask(worker, "root", "GET", "secret/data/s", "").await.0;
         assert_eq!((own().await, read().await), (200, 200));
-        // Another node leads, whose clock goes before.
+        // Simulate another leader whose clock is ahead.
         let barrier = &worker.app.barrier;
         barrier.generations().note_time(barrier.now().plus_seconds(240));
         assert_eq!((own().await, read().await), (403, 404));
@@ -82,18 +82,18 @@ fn what_has_ended_by_the_time_of_the_log_has_ended() {
 }
 
 #[test]
-fn a_clock_that_jumped_is_followed_for_five_minutes_at_most() {
+fn timestamps_follow_clock_jump_for_at_most_five_minutes() {
     on_a_node(async |worker, clock| {
         let first = write(worker, "s").await;
         clock.advance(-100);
-        assert!(write(worker, "s").await >= first, "back by less than that: time stands");
+        assert!(write(worker, "s").await >= first, "timestamps do not go back after a small clock jump");
         clock.advance(100 + 366 * DAY_S);
         let mad = write(worker, "s").await;
         clock.advance(-366 * DAY_S);
         let (now, stamp) = (worker.app.barrier.now(), write(worker, "s").await);
         assert!(mad > now.plus_seconds(365 * DAY_S));
         assert!(stamp >= now && stamp <= now.plus_seconds(300), "{now} {stamp}");
-        // What is made now does not live for a year more.
+        // A token created now does not get an extra year of lifetime.
         let made = r#"{"id":"t","policies":["default"],"ttl":"60s"}"#;
         assert_eq!(ask(worker, "root", "POST", "auth/token/create", made).await.0, 200);
         assert_eq!(ask(worker, "t", "GET", "auth/token/lookup-self", "").await.0, 200);
@@ -103,10 +103,10 @@ fn a_clock_that_jumped_is_followed_for_five_minutes_at_most() {
 }
 
 #[test]
-fn a_command_is_lost_with_its_thread_and_holds_up_nobody() {
+fn command_abandoned_with_its_thread_does_not_block_writes() {
     on_a_node(async |worker, _| {
         let barrier = &worker.app.barrier;
-        // Again and again: what comes next may be decided before the lost one lands, or after.
+        // Repeated because the next write may be evaluated before or after the abandoned one is applied.
         for rev in 1..=20 {
             let app = Arc::clone(&worker.app);
             let thread = std::thread::spawn(move || {
@@ -123,7 +123,7 @@ fn a_command_is_lost_with_its_thread_and_holds_up_nobody() {
                     poll_fn(|context| Poll::Ready(write.as_mut().poll(context).is_pending())).await
                 })
             });
-            assert!(thread.join().unwrap(), "it was under way");
+            assert!(thread.join().unwrap(), "the write was in flight");
             assert_eq!(barrier.under_way(Table::Entries), (0, 0));
             let facts = RefCell::new(Facts::of_server(barrier));
             worker.write(&facts, |draft| Ok(draft.put(Table::Entries, &[2], Columns::default(), &[2])?)).await.unwrap();
@@ -135,7 +135,7 @@ fn a_command_is_lost_with_its_thread_and_holds_up_nobody() {
 }
 
 #[test]
-fn what_nobody_waits_for_lands() {
+fn dropped_writes_are_still_applied() {
     on_a_node(async |worker, _| {
         let barrier = &worker.app.barrier;
         for key in [[1], [2], [1]] {
@@ -143,7 +143,7 @@ fn what_nobody_waits_for_lands() {
             let mut write =
                 pin!(worker.write(&facts, |draft| Ok(draft.put(Table::Entries, &key, Columns::default(), &key)?)));
             let begun = poll_fn(|context| Poll::Ready(write.as_mut().poll(context).is_pending())).await;
-            assert!(begun, "it waits for the log");
+            assert!(begun, "the write is waiting for the log");
         }
         assert_eq!(barrier.under_way(Table::Entries), (3, 2));
         let landed = async {
@@ -151,8 +151,8 @@ fn what_nobody_waits_for_lands() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), landed).await.expect("they land by themselves");
-        assert_eq!(barrier.under_way(Table::Entries), (0, 0), "nothing lies over the state any more");
+        tokio::time::timeout(Duration::from_secs(20), landed).await.expect("the writes are applied without being polled");
+        assert_eq!(barrier.under_way(Table::Entries), (0, 0), "no pending changes remain");
         for (key, rev) in [([1], 2), ([2], 1)] {
             assert_eq!(worker.reader().row(Table::Entries, &key).unwrap().map(|row| row.rev), Some(rev));
         }
@@ -160,7 +160,7 @@ fn what_nobody_waits_for_lands() {
 }
 
 #[test]
-fn a_version_that_is_pruned_meanwhile_is_read_or_gone() {
+fn read_succeeds_during_concurrent_pruning() {
     on_a_node(async |worker, _| {
         assert_eq!(ask(worker, "root", "POST", "secret/metadata/s", r#"{"max_versions":2}"#).await.0, 204);
         write(worker, "s").await;

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::testing::{ask, on_a_node, records};
 
-/// A batch token of `parent`.
+/// Creates a batch token using the token `parent`.
 async fn made(worker: &Rc<Worker>, parent: &str, path: &str, ttl: &str) -> String {
     let body = json!({ "type": "batch", "policies": ["default"], "ttl": ttl }).to_string();
     let (status, answer) = ask(worker, parent, "POST", path, &body).await;
@@ -29,7 +29,7 @@ async fn status(worker: &Rc<Worker>, token: &str) -> u16 {
 }
 
 #[test]
-fn it_carries_everything_that_is_known_of_it() {
+fn encodes_all_token_fields() {
     on_a_node(async |worker, clock| {
         let entropy = SeededEntropy::new(1);
         let policies = vec!["a".into(), "default".into()];
@@ -48,7 +48,7 @@ fn it_carries_everything_that_is_known_of_it() {
             cubbyhole: Id::ZERO,
             ..Token::new(TokenKind::Batch, "auth/x/login", policies, clock.now(), &entropy)
         };
-        // What batch tokens do not have is taken from it.
+        // Issuing clears the fields that batch tokens do not support.
         let asked =
             Token { renewable: true, period_s: 5, explicit_max_ttl_s: 7, accessor: "x".into(), ..whole.clone() };
         let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
@@ -66,14 +66,14 @@ fn it_carries_everything_that_is_known_of_it() {
 }
 
 #[test]
-fn nothing_is_stored_and_any_change_to_it_is_found() {
+fn is_not_stored_and_detects_tampering() {
     on_a_node(async |worker, _| {
         let rows = || [Table::Tokens, Table::Accessors].map(|table| worker.reader().count(table).unwrap());
         let before = rows();
         let token = made(worker, "root", "auth/token/create", "1h").await;
         assert_eq!((rows(), status(worker, &token).await), (before, 200));
         assert_eq!(ask(worker, "root", "PUT", "sys/rotate/keyring", "").await.0, 204);
-        assert_eq!(status(worker, &token).await, 200, "a rotation ends none");
+        assert_eq!(status(worker, &token).await, 200, "tokens survive key rotation");
         for at in [2, token.len() / 2, token.len() - 1] {
             let other = if &token[at..=at] == "A" { "B" } else { "A" };
             let changed = format!("{}{other}{}", &token[..at], &token[at + 1..]);
@@ -86,7 +86,7 @@ fn nothing_is_stored_and_any_change_to_it_is_found() {
 }
 
 #[test]
-fn it_ends_with_its_time_and_with_its_parent() {
+fn expires_with_its_ttl_and_its_parent() {
     on_a_node(async |worker, clock| {
         for (parent, ends) in [("a", "revoke"), ("b", "revoke-orphan"), ("c", "")] {
             let body = json!({ "id": parent, "policies": ["root"], "ttl": "20m" }).to_string();
@@ -110,7 +110,7 @@ fn it_ends_with_its_time_and_with_its_parent() {
 }
 
 #[test]
-fn it_ends_with_the_method_that_made_it() {
+fn is_invalid_without_its_auth_mount() {
     on_a_node(async |worker, _| {
         let mounts = worker.tables().unwrap().mounts.iter().map(|mount| mount.id).collect::<Vec<_>>();
         for (mount, expected) in [(mounts[0], 200), (Id([9; 16]), 403)] {
@@ -128,7 +128,7 @@ fn it_ends_with_the_method_that_made_it() {
 }
 
 #[test]
-fn records_and_the_other_endpoints_know_it() {
+fn works_with_audit_and_token_endpoints() {
     on_a_node(async |worker, _| {
         let token = made(worker, "root", "auth/token/create", "1h").await;
         assert_eq!(records(worker).pop().unwrap()["event"], json!("TOKEN_ISSUED"));
@@ -137,7 +137,7 @@ fn records_and_the_other_endpoints_know_it() {
         let input = json!({ "input": token }).to_string();
         let (_, hashed) = ask(worker, "root", "POST", "sys/audit-hash/file", &input).await;
         assert_eq!(hashed["hash"], name, "{hashed}");
-        assert_eq!(name, json!(SessionName::of(&token).hex), "found without a server, too");
+        assert_eq!(name, json!(SessionName::of(&token).hex), "the hash can also be computed offline");
 
         let paths = json!({ "paths": ["auth/token/lookup-self"], "token": token }).to_string();
         for (caller, path) in [("root", "sys/capabilities"), (token.as_str(), "sys/capabilities-self")] {
@@ -153,11 +153,11 @@ fn records_and_the_other_endpoints_know_it() {
 }
 
 #[test]
-fn a_member_that_would_refuse_it_is_upgraded_first() {
+fn requires_all_members_to_be_upgraded() {
     on_a_node(async |worker, _| {
         let facts = RefCell::new(Recorded::of_server(&worker.app.barrier));
         let put = |draft: &mut Draft<'_>| {
-            draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?; // as an upgrade finds it
+            draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?; // the state before an upgrade
             let old = NodeRow { name: "old".into(), format: None, ..NodeRow::sample(2, "h:1") };
             Ok(rows::put_node(draft, 2, &old)?)
         };

@@ -17,9 +17,9 @@ async fn write<T>(worker: &Worker, decide: impl FnMut(&mut Draft<'_>) -> Result<
 }
 
 #[test]
-fn a_format_waits_for_every_member_that_lacks_it() {
+fn format_upgrade_requires_support_from_all_members() {
     on_a_node(async |worker, _| {
-        assert_eq!(worker.tables().unwrap().format, build::FORMAT, "a new installation begins with the newest");
+        assert_eq!(worker.tables().unwrap().format, build::FORMAT, "a new installation starts with the newest format");
         let next = build::FORMAT + 1;
         let leader = worker.app.barrier.node().id();
         let member = |name: &str, format| NodeRow { name: name.into(), format, ..NodeRow::sample(1, name) };
@@ -39,8 +39,8 @@ fn a_format_waits_for_every_member_that_lacks_it() {
         write(worker, put(3, member("older", Some(next)))).await.unwrap();
         write(worker, |draft| demand(draft, next)).await.unwrap();
         assert_eq!(write(worker, in_use).await.unwrap(), next);
-        // This release does not know it.
-        let Err(Refusal::Unavailable(text)) = worker.tables() else { panic!("it was taken for one that is known") };
+        // This release does not support the new format.
+        let Err(Refusal::Unavailable(text)) = worker.tables() else { panic!("an unknown format was accepted") };
         assert_eq!(text, too_old(next));
     });
 }

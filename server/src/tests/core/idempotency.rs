@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::testing::{ask, on_a_node, request};
 
-/// Status and body of a write with an id.
+/// Sends a request with the idempotency key `id`. Returns the status and body.
 async fn send(worker: &Rc<Worker>, token: &str, id: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
     let mut asked = request(worker, token, method, path, body);
     asked.callers_id = Some(CallersId::read(id.as_bytes()).unwrap());
@@ -30,10 +30,11 @@ fn error(answer: &Value) -> &str {
 }
 
 #[test]
-fn what_takes_effect_once() {
+fn retried_writes_apply_once() {
     let value = r#"{"data":{"a":"1"}}"#;
     let cas = r#"{"data":{"a":"1"},"options":{"cas":0}}"#;
-    // The write, and whether its answer comes again; else the caller is told that it was done.
+    // Each write, and whether its response is replayed. If not, the retry gets an error saying that it was already
+    // applied.
     let cases: &[(&str, &str, &str, bool)] = &[
         ("PUT", "secret/data/plain", value, true),
         ("PUT", "secret/data/cas", cas, true),
@@ -51,7 +52,7 @@ fn what_takes_effect_once() {
         ("PUT", "sys/remount", r#"{"from":"more","to":"less"}"#, true),
         ("DELETE", "sys/mounts/less", "", true),
         ("PUT", "sys/rotate", "", true),
-        // Answers with a secret in them are not kept.
+        // Responses that contain a secret are not stored.
         ("PUT", "auth/token/create", "{}", false),
     ];
     on_a_node(async |worker, _| {
@@ -76,7 +77,7 @@ fn what_takes_effect_once() {
 }
 
 #[test]
-fn an_id_is_one_callers_and_stands_for_one_request() {
+fn key_is_scoped_to_one_caller_and_request() {
     let (one, other) = (r#"{"data":{"a":"1"}}"#, r#"{"data":{"a":"2"}}"#);
     on_a_node(async |worker, clock| {
         let (_, made) = ask(worker, "root", "PUT", "auth/token/create", r#"{"policies":["root"]}"#).await;
@@ -84,7 +85,7 @@ fn an_id_is_one_callers_and_stands_for_one_request() {
         let first = send(worker, "root", "x", "PUT", "secret/data/s", one).await;
         assert_eq!(first.1["data"]["version"], 1);
 
-        // Another request: nothing of it is done.
+        // The same key with a different request: nothing is applied.
         for (method, path, body) in
             [("PUT", "secret/data/s", other), ("PUT", "secret/data/t", one), ("DELETE", "secret/data/s", "")]
         {
@@ -95,13 +96,13 @@ fn an_id_is_one_callers_and_stands_for_one_request() {
         assert_eq!(newest(worker, "s").await, 1);
         assert_eq!(newest(worker, "t").await, Value::Null);
 
-        // Another caller, another id, no id.
+        // A different caller, a different key, no key.
         assert_eq!(send(worker, &token, "x", "PUT", "secret/data/s", one).await.1["data"]["version"], 2);
         assert_eq!(send(worker, "root", "y", "PUT", "secret/data/s", one).await.1["data"]["version"], 3);
         assert_eq!(ask(worker, "root", "PUT", "secret/data/s", one).await.1["data"]["version"], 4);
         assert_eq!(send(worker, "root", "x", "PUT", "secret/data/s", one).await, first);
 
-        // What was refused was not done: it may come again.
+        // A rejected request does not consume its key.
         let cas = r#"{"data":{},"options":{"cas":4}}"#;
         assert_eq!(send(worker, "root", "z", "PUT", "secret/data/u", cas).await.0, 400);
         for _ in 0..4 {
@@ -110,7 +111,7 @@ fn an_id_is_one_callers_and_stands_for_one_request() {
         assert_eq!(send(worker, "root", "z", "PUT", "secret/data/u", cas).await.1["data"]["version"], 5);
         assert_eq!(send(worker, "root", "z", "PUT", "secret/data/u", cas).await.1["data"]["version"], 5);
 
-        // Two at once: one is done, both are told of it.
+        // Two concurrent requests: one is applied and both get its response.
         let twice = tokio::join!(
             send(worker, "root", "w", "PUT", "secret/data/v", one),
             send(worker, "root", "w", "PUT", "secret/data/v", one)
@@ -118,25 +119,25 @@ fn an_id_is_one_callers_and_stands_for_one_request() {
         assert_eq!(twice.0, twice.1);
         assert_eq!(newest(worker, "v").await, 1);
 
-        // Its time is up.
+        // The key has expired.
         clock.advance(600);
         assert_eq!(send(worker, "root", "x", "PUT", "secret/data/s", other).await.1["data"]["version"], 5);
     });
 }
 
 #[test]
-fn it_is_kept_within_bounds() {
+fn stores_only_effective_writes_and_expires_them() {
     on_a_node(async |worker, clock| {
         let body = r#"{"data":{}}"#;
         let generations = worker.app.barrier.generations();
         let count = || worker.reader().count(Table::Repeats).unwrap();
         ask(worker, "root", "PUT", "secret/data/s", body).await;
-        assert_eq!((count(), generations.repeats().all()), (0, 0), "a write without an id pays nothing");
+        assert_eq!((count(), generations.repeats().all()), (0, 0), "a write without a key stores nothing");
         for number in 0..300 {
             send(worker, "root", &format!("{number}"), "PUT", "secret/data/s", body).await;
         }
         send(worker, "root", "0", "PUT", "secret/data/s", body).await;
-        // A change that changes nothing, a refusal and a read leave no row.
+        // No-op writes, rejected requests and reads store no row.
         send(worker, "root", "none", "DELETE", "secret/data/absent", "").await;
         for id in ["read", "0"] {
             assert_eq!(send(worker, "root", id, "GET", "secret/data/s", "").await.0, 200);
@@ -154,7 +155,7 @@ fn it_is_kept_within_bounds() {
     });
 }
 
-/// As many more rows as `rows` of the caller `whose`.
+/// Counts `rows` additional stored responses against `caller`.
 fn fill(worker: &Worker, whose: &[u8], rows: u64) {
     let mut remembered = worker.app.barrier.generations().repeats();
     for _ in 0..rows {
@@ -164,7 +165,7 @@ fn fill(worker: &Worker, whose: &[u8], rows: u64) {
 }
 
 #[test]
-fn one_caller_does_not_take_the_place_of_others() {
+fn one_caller_cannot_exhaust_the_shared_limit() {
     on_a_node(async |worker, _| {
         for id in ["a", "b", "c"] {
             let made = json!({ "id": id, "policies": ["root"] }).to_string();
@@ -180,13 +181,13 @@ fn one_caller_does_not_take_the_place_of_others() {
         assert_eq!(status, 503, "{answer}");
         assert!(error(&answer).starts_with("too many writes with an Idempotency-Key are remembered"), "{answer}");
         assert_eq!(newest(worker, "s").await, 1);
-        assert_eq!(write("root", "1").await, first, "what is remembered stays so");
+        assert_eq!(write("root", "1").await, first, "stored responses are still replayed");
         assert_eq!(write("a", "1").await.0, 200);
         let revoke = async |token: &str| {
             let body = json!({ "token": token }).to_string();
             send(worker, "root", token, "PUT", "auth/token/revoke", &body).await.0
         };
-        assert_eq!(revoke("b").await, 204, "a revocation is not put off");
+        assert_eq!(revoke("b").await, 204, "revocations are exempt from the limit");
         assert!(worker.session("b").unwrap().is_none());
 
         fill(worker, &[9; 32], KEPT_MAX);
@@ -200,12 +201,12 @@ fn one_caller_does_not_take_the_place_of_others() {
 }
 
 #[test]
-fn what_is_due_by_the_clock_of_the_log_is_forgotten() {
+fn keys_expire_by_log_time() {
     on_a_node(async |worker, clock| {
         send(worker, "root", "1", "PUT", "secret/data/s", r#"{"data":{}}"#).await;
         clock.advance(400);
         assert_eq!(repeats::forget(worker).await, Ok(0));
-        // Another node led, whose clock goes before.
+        // Simulate a previous leader whose clock was ahead.
         let ahead = worker.app.barrier.now().plus_seconds(260);
         worker.app.barrier.generations().note_time(ahead);
         assert_eq!(repeats::forget(worker).await, Ok(1));
@@ -213,7 +214,7 @@ fn what_is_due_by_the_clock_of_the_log_is_forgotten() {
 }
 
 #[test]
-fn whoever_may_only_create_is_told_that_it_was_done() {
+fn create_only_caller_gets_replayed_response() {
     on_a_node(async |worker, clock| {
         let policy = json!({ "policy": r#"path "secret/data/*" { capabilities = ["create"] }"# }).to_string();
         assert!(ask(worker, "root", "PUT", "sys/policies/acl/creates", &policy).await.0 < 300);
@@ -228,12 +229,12 @@ fn whoever_may_only_create_is_told_that_it_was_done() {
         assert_eq!(other.0, 403, "{}", other.1);
         assert_eq!(newest(worker, "s").await, 1);
         clock.advance(KEPT_S);
-        assert_eq!(write("1").await.0, 403, "its time is up");
+        assert_eq!(write("1").await.0, 403, "the key has expired");
     });
 }
 
 #[test]
-fn only_some_answers_say_what_became_of_the_first() {
+fn only_some_responses_settle_the_original_outcome() {
     on_a_node(async |worker, _| {
         let stored = json!({ "digest": vec![0; 32], "request": vec![0; 16], "at": Timestamp(0), "version": 2 });
         let done = serde_json::from_value(stored).unwrap();
@@ -264,7 +265,7 @@ fn only_some_answers_say_what_became_of_the_first() {
 }
 
 #[test]
-fn a_wrapped_answer_comes_wrapped_anew() {
+fn replayed_response_is_wrapped_again() {
     on_a_node(async |worker, _| {
         let mut tokens = vec![];
         for _ in 0..2 {

@@ -8,7 +8,7 @@ use keyward_state::{Columns, Draft};
 use crate::testing::{ask, on_a_node};
 
 #[test]
-fn settings_that_cannot_be_read_can_be_set_anew() {
+fn unreadable_rotation_settings_can_be_overwritten() {
     on_a_node(async |worker, _| {
         for (row, stands) in [(&b"{\"interval_s\":90000}"[..], 200), (b"{", 500)] {
             let facts = RefCell::new(Facts::of_server(&worker.app.barrier));

@@ -3,7 +3,7 @@ use keyward_core::pipeline::login::Logins;
 use crate::testing::{ask, on_a_node};
 
 #[test]
-fn a_request_that_is_no_login_counts_no_failure() {
+fn non_login_request_counts_no_failure() {
     on_a_node(async |worker, _| {
         assert_eq!(ask(worker, "root", "GET", "auth/token/lookup-self", "").await.0, 200);
         assert!(worker.app.state::<Logins>().failures.is_empty());

@@ -1,4 +1,4 @@
-//! Log-ins keep what they found. None of it may outlive a change, also one that is still under way.
+//! Login caching. No cached lookup may outlive a change, even one that is still in flight.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::testing::{answer, ask, on_a_node, records, request};
 
-/// Somebody who has logged in so often that all is kept.
+/// A client that has logged in often enough to fill the login caches.
 struct Caller<'a> {
     worker: &'a Rc<Worker>,
     mount: String,
@@ -23,7 +23,7 @@ struct Caller<'a> {
 }
 
 impl<'a> Caller<'a> {
-    /// At a new mount with the role `web`, which gives batch tokens.
+    /// Enables a new auth mount with a role `web` that issues batch tokens, and logs in repeatedly.
     async fn new(worker: &'a Rc<Worker>, method: &str, number: usize) -> Self {
         let mount = format!("auth/{method}{number}");
         done(worker, "POST", &format!("sys/{mount}"), &json!({"type": method})).await;
@@ -54,7 +54,7 @@ impl<'a> Caller<'a> {
         ask(self.worker, "", "POST", &format!("{}/login", self.mount), &self.credentials.to_string()).await
     }
 
-    /// The answers to a log-in that is decided while the change is under way, and to one after it.
+    /// Makes a change and returns the responses to two logins: one while the change is in flight, one after it.
     async fn around(&self, verb: &str, path: &str, body: &Value) -> [(u16, Value); 2] {
         let path = path.replace("MOUNT", &self.mount).replace("ENTITY", &format!("identity/entity/id/{}", self.entity));
         let change = done(self.worker, verb, &path, body);
@@ -76,7 +76,7 @@ async fn done(worker: &Rc<Worker>, verb: &str, path: &str, body: &Value) {
 }
 
 #[test]
-fn what_shuts_a_caller_out_does_so_at_once() {
+fn revoking_access_takes_effect_immediately() {
     let other_key = KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap().public_key_pem();
     let changes = [
         ("jwt", "POST", "MOUNT/config", json!({"jwt_validation_pubkeys": [other_key]})),
@@ -99,7 +99,7 @@ fn what_shuts_a_caller_out_does_so_at_once() {
 }
 
 #[test]
-fn a_secret_id_that_was_right_is_right_for_nobody_else() {
+fn cached_secret_id_matches_only_same_mount_role_and_source() {
     on_a_node(async |worker, _| {
         let caller = Caller::new(worker, "approle", 0).await;
         let bound = caller.around("POST", "MOUNT/role/web", &json!({"secret_id_bound_cidrs": "127.0.0.1/32"})).await;
@@ -121,7 +121,7 @@ fn a_secret_id_that_was_right_is_right_for_nobody_else() {
 }
 
 #[test]
-fn a_token_has_the_entity_and_the_policies_of_its_moment() {
+fn login_uses_current_entity_and_policies() {
     on_a_node(async |worker, _| {
         for method in ["jwt", "approle"] {
             let caller = Caller::new(worker, method, 0).await;
@@ -141,14 +141,14 @@ fn a_token_has_the_entity_and_the_policies_of_its_moment() {
 }
 
 #[test]
-fn a_batch_token_takes_a_record_and_no_command() {
+fn batch_login_writes_audit_record_but_no_raft_command() {
     on_a_node(async |worker, _| {
         for method in ["jwt", "approle"] {
             let caller = Caller::new(worker, method, 0).await;
             let (applied, recorded) = (worker.reader().meta().unwrap().applied, records(worker).len());
             let (_, answer) = caller.log_in().await;
             assert_eq!(worker.reader().meta().unwrap().applied, applied);
-            let [record] = &records(worker)[recorded..] else { panic!("not one record") };
+            let [record] = &records(worker)[recorded..] else { panic!("expected exactly one record") };
             assert_eq!(record["subject"]["id"], caller.entity, "{record}");
             let token = answer["auth"]["client_token"].as_str().unwrap();
             let (_, known) = ask(worker, token, "GET", "auth/token/lookup-self", "").await;
@@ -158,7 +158,7 @@ fn a_batch_token_takes_a_record_and_no_command() {
 }
 
 #[test]
-fn a_row_that_is_taken_for_new_replaces_none() {
+fn put_new_does_not_overwrite_existing_row() {
     on_a_node(async |worker, _| {
         let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
         let mut drawn = [b"a", b"a", b"b"].into_iter();

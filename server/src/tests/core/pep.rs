@@ -20,13 +20,13 @@ use serde_json::json;
 
 use crate::testing::{ask, on_a_node, records, request};
 
-/// Lets a future begin, and says whether it is done.
+/// Polls a future once and returns whether it completed.
 async fn begin(life: &mut Pin<Box<impl Future>>) -> bool {
     poll_fn(|context| Poll::Ready(life.as_mut().poll(context).is_ready())).await
 }
 
 #[test]
-fn what_a_request_began_is_done_though_nobody_waits() {
+fn write_completes_after_client_disconnects() {
     on_a_node(async |worker, _| {
         assert_eq!(ask(worker, "root", "POST", "sys/mounts/m", r#"{"type":"kv"}"#).await.0, 204);
         for number in 0..300 {
@@ -45,7 +45,7 @@ fn what_a_request_began_is_done_though_nobody_waits() {
 }
 
 #[test]
-fn a_read_that_takes_a_use_is_done_though_nobody_waits() {
+fn read_that_consumes_token_use_completes_after_disconnect() {
     on_a_node(async |worker, _| {
         let once = json!({ "id": "once", "num_uses": 1, "policies": ["default"] }).to_string();
         assert_eq!(ask(worker, "root", "POST", "auth/token/create", &once).await.0, 200);
@@ -60,7 +60,7 @@ fn a_read_that_takes_a_use_is_done_though_nobody_waits() {
 }
 
 #[test]
-fn a_seal_is_recorded_before_it_takes_effect() {
+fn seal_is_audited_before_it_takes_effect() {
     on_a_node(async |worker, _| {
         let request = request(worker, "root", "PUT", "sys/seal", "");
         let mut life = Box::pin(live(worker, &request, Route::find(worker, &request), Footing::Task));
@@ -72,7 +72,7 @@ fn a_seal_is_recorded_before_it_takes_effect() {
 }
 
 #[test]
-fn a_cubbyhole_write_that_races_with_the_revocation_leaves_nothing() {
+fn cubbyhole_write_racing_revocation_leaves_no_rows() {
     on_a_node(async |worker, _| {
         let made =
             ask(worker, "root", "POST", "auth/token/create-orphan", r#"{"id":"t","policies":["default"]}"#).await;
@@ -81,7 +81,7 @@ fn a_cubbyhole_write_that_races_with_the_revocation_leaves_nothing() {
         let stale = worker.session("t").unwrap().unwrap();
         assert_eq!(ask(worker, "t", "PUT", "auth/token/revoke-self", "{}").await.0, 204);
         assert_eq!(worker.reader().count(Table::Entries).unwrap(), 0);
-        // As another thread has it that found the token a moment before.
+        // Simulate another thread that looked up the token just before the revocation.
         let (_, generation) = worker.app.state::<TokenCache>().sessions.get(&stale.key);
         worker.app.state::<TokenCache>().sessions.put(stale.key, stale, generation);
         assert_eq!(ask(worker, "t", "PUT", "cubbyhole/b", r#"{"k":"v"}"#).await.0, 403);
@@ -92,7 +92,7 @@ fn a_cubbyhole_write_that_races_with_the_revocation_leaves_nothing() {
 }
 
 #[test]
-fn a_policy_name_in_capitals_needs_the_right_to_its_lower_case() {
+fn uppercase_policy_name_also_needs_access_to_lowercase_name() {
     on_a_node(async |worker, _| {
         let verbs = r#"capabilities = ["create", "read", "update", "delete"]"#;
         for (holder, paths) in [("capitals", &["Foo"][..]), ("both", &["Foo", "foo"])] {
@@ -117,13 +117,13 @@ fn a_policy_name_in_capitals_needs_the_right_to_its_lower_case() {
 }
 
 #[test]
-fn what_took_a_use_or_has_no_token_is_not_begun_anew() {
+fn request_is_not_retried_after_token_use_or_without_token() {
     on_a_node(async |worker, _| {
         let mut asked = request(worker, "root", "PUT", "secret/data/s", "{}");
         let facts = RefCell::new(Facts::new(asked.id, asked.received, None, "vault"));
         assert!(untouched(&facts) && !may_begin_again(&asked, &facts));
         asked.callers_id = Some(keyward_core::request::idempotency_key::CallersId::read(b"x").unwrap());
-        assert!(!may_begin_again(&asked, &facts), "without a token nothing is kept under the id");
+        assert!(!may_begin_again(&asked, &facts), "without a token no response is stored under the key");
         facts.borrow_mut().token = Some(Arc::clone(&worker.session("root").unwrap().unwrap().name));
         assert!(may_begin_again(&asked, &facts));
         facts.borrow_mut().progress.use_taken = true;
@@ -132,7 +132,7 @@ fn what_took_a_use_or_has_no_token_is_not_begun_anew() {
 }
 
 #[test]
-fn whoever_may_only_make_entries_changes_none_in_a_cubbyhole() {
+fn cubbyhole_overwrite_needs_more_than_create() {
     on_a_node(async |worker, _| {
         for (capability, first, again) in [("create", 204, 403), ("update", 403, 403)] {
             let policy = format!("path \"cubbyhole/*\" {{ capabilities = [\"{capability}\"] }}");
@@ -149,7 +149,7 @@ fn whoever_may_only_make_entries_changes_none_in_a_cubbyhole() {
 }
 
 #[test]
-fn a_token_that_is_not_valid_is_told_so_and_none_is_not() {
+fn invalid_and_missing_tokens_get_different_errors() {
     on_a_node(async |worker, _| {
         let (status, told) = ask(worker, "dead", "GET", "secret/data/a", "").await;
         let text = "2 errors occurred:\n\t* permission denied\n\t* invalid token\n\n";
@@ -160,7 +160,7 @@ fn a_token_that_is_not_valid_is_told_so_and_none_is_not() {
 }
 
 #[test]
-fn who_is_to_come_again_is_told_when() {
+fn retryable_errors_set_retry_after() {
     on_a_node(async |worker, _| {
         let request = request(worker, "root", "GET", "secret/data/a", "");
         for (refusal, seconds) in [
@@ -178,7 +178,7 @@ fn who_is_to_come_again_is_told_when() {
 }
 
 #[test]
-fn a_token_that_is_bound_to_other_addresses_is_none() {
+fn rejects_token_outside_its_bound_cidrs() {
     on_a_node(async |worker, _| {
         for (text, bound, uses, policy) in
             [("here", "127.0.0.0/8", 0, "root"), ("elsewhere", "10.0.0.0/8", 5, "default")]
@@ -208,6 +208,6 @@ fn a_token_that_is_bound_to_other_addresses_is_none() {
             assert_eq!(said, (&json!("deny"), &json!("INVALID_TOKEN"), &json!(name)), "{path}: {last}");
         }
         let token = worker.session("elsewhere").unwrap().unwrap().token.clone();
-        assert_eq!(token.uses, 5, "a refusal takes no use");
+        assert_eq!(token.uses, 5, "a denied request consumes no token use");
     });
 }

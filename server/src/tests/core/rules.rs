@@ -49,7 +49,7 @@ fn names(worker: &Worker) -> Vec<String> {
 }
 
 #[test]
-fn each_version_can_be_put_in_force_again() {
+fn rolls_back_to_any_version() {
     on_a_node(async |worker, _| {
         assert_eq!(worker.tables().unwrap().rules.version, 0);
         let first = apply(worker, &[("a", forbid("a", "one")), ("b", forbid("b", "two"))]).await.unwrap();
@@ -67,12 +67,12 @@ fn each_version_can_be_put_in_force_again() {
         assert_eq!(names(worker), ["a", "c"]);
         assert_eq!(back(worker, 0).await.number, 6);
         assert!(names(worker).is_empty());
-        assert!(!worker.tables().unwrap().guarded, "no rules, no questions");
+        assert!(!worker.tables().unwrap().guarded, "rule evaluation is off without rules");
     });
 }
 
 #[test]
-fn a_change_of_an_older_version_conflicts() {
+fn change_based_on_stale_version_conflicts() {
     on_a_node(async |worker, _| {
         apply(worker, &[("a", forbid("a", "one"))]).await.unwrap();
         let edits = BTreeMap::from([("b".to_owned(), forbid("b", "two"))]);
@@ -84,7 +84,7 @@ fn a_change_of_an_older_version_conflicts() {
 }
 
 #[test]
-fn only_what_changed_is_read_again() {
+fn reloads_only_changed_documents() {
     on_a_node(async |worker, _| {
         apply(worker, &[("a", forbid("a", "one")), ("b", forbid("b", "two"))]).await.unwrap();
         let before = worker.tables().unwrap();
@@ -96,7 +96,7 @@ fn only_what_changed_is_read_again() {
         };
         assert!(same("a") && !same("b"));
         assert!(std::sync::Arc::ptr_eq(&before.mounts, &after.mounts));
-        // From nothing it is the same.
+        // Loading from scratch gives the same result.
         let keyring = worker.app.barrier.keyring().unwrap();
         let anew = Active::load(&mut Seen { keyring: &keyring, reader: worker.reader() }, None, false).unwrap();
         assert_eq!(anew.documents.keys().collect::<Vec<_>>(), after.rules.documents.keys().collect::<Vec<_>>());
@@ -105,7 +105,7 @@ fn only_what_changed_is_read_again() {
 }
 
 #[test]
-fn drafts_wait_until_they_are_withdrawn() {
+fn drafts_are_stored_limited_and_expire() {
     on_a_node(async |worker, clock| {
         let wanted = || vec![Wanted::Remove("a".into())];
         let first = write(worker, |draft| drafts::add(draft, 0, "root", wanted())).await.unwrap();
@@ -124,13 +124,13 @@ fn drafts_wait_until_they_are_withdrawn() {
     });
 }
 
-/// Status of a request with `token`.
+/// Sends a request with `token` and returns the status.
 async fn status(worker: &Rc<Worker>, token: &str, verb: &str, path: &str) -> u16 {
     ask(worker, token, verb, path, "{}").await.0
 }
 
 #[test]
-fn a_forbid_reaches_what_an_acl_policy_permits_and_a_permit_what_none_does() {
+fn forbid_overrides_acl_and_permit_extends_it() {
     on_a_node(async |worker, _| {
         for path in ["prod/a", "prod/sub/b", "dev/a"] {
             let body = r#"{"data":{"x":"1"}}"#;
@@ -186,7 +186,7 @@ fn stored_documents_load_beyond_the_limits_on_a_change() {
 }
 
 #[test]
-fn an_offered_document_is_used_only_for_the_same_text() {
+fn precompiled_document_is_reused_only_for_same_text() {
     on_a_node(async |worker, _| {
         for (offered, written, is_reused) in [("one", "one", true), ("two", "three", false)] {
             let base = std::sync::Arc::clone(&worker.tables().unwrap().rules);

@@ -24,7 +24,7 @@ fn fields(fields: &[(&'static str, &str)]) -> HeaderMap {
     headers
 }
 
-/// The answer to a request with these fields: status, code of the native face or text of the other, nonce.
+/// Sends a request with the given headers. Returns the status, the first error message and the DPoP nonce.
 async fn send(worker: &Rc<Worker>, sent: &[(&'static str, &str)]) -> (u16, String, Option<String>) {
     let mut asked = request(worker, "", "GET", PATH, "");
     asked.headers = fields(sent);
@@ -42,7 +42,7 @@ fn proof(worker: &Worker, key: &Key, token: &str, nonce: Option<&str>) -> String
 }
 
 #[test]
-fn a_proof_is_taken_once_and_with_a_nonce() {
+fn dpop_proof_is_single_use_and_needs_nonce() {
     on_a_node(async |worker, clock| {
         assert_eq!(ask(worker, "root", "PUT", PATH, r#"{"data":{"a":"b"}}"#).await.0, 200);
         let (key, other) =
@@ -74,7 +74,7 @@ fn a_proof_is_taken_once_and_with_a_nonce() {
 }
 
 #[test]
-fn what_a_proof_comes_with_is_checked_before_it() {
+fn request_headers_are_validated_before_dpop_proof() {
     on_a_node(async |worker, _| {
         let nonce = worker.app.state::<Proofs>().nonce();
         let key = Key::generate(&SeededEntropy::new(1)).unwrap();

@@ -17,7 +17,7 @@ fn facts(worker: &Worker) -> RefCell<Facts> {
     RefCell::new(Facts::of_server(&worker.app.barrier))
 }
 
-/// Tokens named `name-0` … `name-<count - 1>` below `parent`, alive for `ttl_s` seconds.
+/// Issues tokens `name-0` … `name-<count - 1>` as children of `parent`, with a TTL of `ttl_s` seconds.
 async fn issue(worker: &Worker, name: &str, count: usize, parent: &str, ttl_s: Option<i64>) {
     let parent = key(worker, parent);
     for start in (0..count).step_by(200) {
@@ -46,7 +46,7 @@ fn lives(worker: &Worker, name: &str) -> bool {
 }
 
 #[test]
-fn a_large_family_ends_at_once_and_goes_in_steps() {
+fn large_token_tree_is_revoked_at_once_and_reaped_in_batches() {
     on_a_node(async |worker, _| {
         issue(worker, "parent", 1, "root", None).await;
         issue(worker, "child", 700, "parent-0", None).await;
@@ -77,11 +77,11 @@ fn a_large_family_ends_at_once_and_goes_in_steps() {
 }
 
 #[test]
-fn a_large_family_that_was_revoked_has_ended_by_every_clock() {
+fn revoked_token_tree_stays_revoked_despite_clock_skew() {
     on_a_node(async |worker, clock| {
         issue(worker, "parent", 1, "root", None).await;
         issue(worker, "child", 300, "parent-0", None).await;
-        // The clock of whoever led went before, by more than stamps are followed.
+        // The leader's clock was ahead, beyond the skew that timestamps follow.
         clock.advance(20 * 86_400);
         assert_eq!(ask(worker, "root", "POST", "auth/token/revoke", r#"{"token":"parent-0"}"#).await.0, 204);
         clock.advance(-20 * 86_400);
@@ -93,7 +93,7 @@ fn a_large_family_that_was_revoked_has_ended_by_every_clock() {
 }
 
 #[test]
-fn a_token_ends_with_the_first_of_its_ancestors_and_is_renewed_with_it() {
+fn token_expires_and_renews_with_its_ancestors() {
     on_a_node(async |worker, clock| {
         issue(worker, "a", 1, "root", Some(3600)).await;
         issue(worker, "b", 1, "a-0", None).await;
@@ -101,7 +101,7 @@ fn a_token_ends_with_the_first_of_its_ancestors_and_is_renewed_with_it() {
         assert!(lives(worker, "c-0"));
         clock.advance(3600);
         assert!(!lives(worker, "a-0") && !lives(worker, "b-0") && !lives(worker, "c-0"));
-        assert!(!lives(worker, "c-0"), "also when it is remembered");
+        assert!(!lives(worker, "c-0"), "also when cached");
         for (more, alive) in [(60, true), (0, false)] {
             let key = key(worker, "a-0");
             worker
@@ -120,7 +120,7 @@ fn a_token_ends_with_the_first_of_its_ancestors_and_is_renewed_with_it() {
 }
 
 #[test]
-fn a_cubbyhole_goes_with_its_token() {
+fn cubbyhole_is_reaped_with_its_token() {
     on_a_node(async |worker, clock| {
         let secret = Secret::new("t-0".to_owned());
         issue(worker, "t", 1, "root", Some(5)).await;

@@ -17,13 +17,13 @@ use serde_json::{Value, json};
 
 use crate::testing::{ask, on_a_node, request};
 
-/// The metadata of a secret, with who destroyed its versions.
+/// Reads a secret's metadata, including `destroyed_by`.
 async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
     let body = ask(worker, "root", "GET", &format!("secret/metadata/{path}?destroyed_by=true"), "").await.1;
     body["data"].clone()
 }
 
-/// A token with that display name, and a policy of its own that allows all with secrets.
+/// Creates a token with display name `name` and its own policy for reading and changing all secrets.
 async fn token(worker: &Rc<Worker>, name: &str) -> String {
     let rules = r#"path "secret/*" { capabilities = ["create", "read", "update", "patch", "delete"] }"#;
     let policy = json!({ "policy": rules }).to_string();
@@ -34,13 +34,13 @@ async fn token(worker: &Rc<Worker>, name: &str) -> String {
     made["auth"]["client_token"].as_str().unwrap().to_owned()
 }
 
-/// Actor and operation; empty if nobody is named.
+/// Formats an attribution as actor and operation; empty if there is none.
 fn who(by: &Value) -> String {
     by.as_object().map_or_else(String::new, |by| format!("{} {}", by["actor"], by["operation"]).replace('"', ""))
 }
 
 #[test]
-fn each_request_leaves_its_caller() {
+fn each_change_is_attributed_to_its_caller() {
     on_a_node(async |worker, _| {
         let (ann, ben) = (token(worker, "ann").await, token(worker, "ben").await);
         let steps = [
@@ -81,7 +81,7 @@ fn each_request_leaves_its_caller() {
 }
 
 #[test]
-fn what_nobody_is_known_for_is_nobodys() {
+fn changes_without_known_caller_have_no_attribution() {
     on_a_node(async |worker, clock| {
         let write = json!({ "data": { "n": 1 } }).to_string();
         assert_eq!(ask(worker, "root", "POST", "secret/metadata/a", r#"{"delete_version_after":"1s"}"#).await.0, 204);
@@ -92,7 +92,7 @@ fn what_nobody_is_known_for_is_nobodys() {
         assert_eq!(who(&known["versions"]["1"]["created_by"]), "token update");
         assert_eq!(known["versions"]["1"]["deleted_by"], Value::Null);
 
-        // An entry of KV version 1 does not say who wrote it, and whoever raises the mount did not.
+        // KV version 1 does not record the writer, and the caller that upgrades the mount is not the writer.
         assert_eq!(ask(worker, "root", "POST", "sys/mounts/old", r#"{"type":"kv"}"#).await.0, 204);
         assert_eq!(ask(worker, "root", "POST", "old/a", r#"{"n":1}"#).await.0, 204);
         assert!(ask(worker, "root", "POST", "sys/mounts/old/tune", r#"{"options":{"version":"2"}}"#).await.0 < 300);
@@ -103,11 +103,11 @@ fn what_nobody_is_known_for_is_nobodys() {
 }
 
 #[test]
-fn nobody_is_named_before_every_node_can_read_it() {
+fn attribution_is_not_stored_until_all_nodes_support_it() {
     on_a_node(async |worker, _| {
         let write = r#"{"data":{"n":1}}"#;
         assert_eq!(ask(worker, "root", "POST", "secret/data/a", write).await.0, 200);
-        // As in a folder of a release that has no formats.
+        // Simulate a data directory from a release that predates format versions.
         let facts = RefCell::new(Facts::of_server(&worker.app.barrier));
         let older = |draft: &mut Draft<'_>| Ok(draft.remove(Table::Tenants, &Tenant::DEFAULT.key())?);
         worker.write(&facts, older).await.unwrap();
@@ -129,7 +129,7 @@ fn nobody_is_named_before_every_node_can_read_it() {
 }
 
 #[test]
-fn a_patch_is_named_so() {
+fn patch_is_attributed_as_patch() {
     on_a_node(async |worker, _| {
         assert_eq!(ask(worker, "root", "POST", "secret/data/a", r#"{"data":{"n":1}}"#).await.0, 200);
         for (path, body) in [("secret/data/a", r#"{"data":{"m":1}}"#), ("secret/metadata/a", r#"{"max_versions":3}"#)] {
@@ -143,7 +143,7 @@ fn a_patch_is_named_so() {
 }
 
 #[test]
-fn an_entity_is_one_client_whatever_its_tokens_may_do() {
+fn tokens_of_one_entity_share_client_id() {
     on_a_node(async |worker, _| {
         let entropy = worker.app.barrier.entropy();
         let token = |policy: &str, entity| {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::boot::{self, Dev, Running};
 use crate::testing::{answer, ask, on_a_node, records, request_with};
 
-/// Another server in this process, which keeps the secrets.
+/// A second server in this process that acts as the external store.
 struct Store {
     running: Option<Running>,
     _folder: tempfile::TempDir,
@@ -30,7 +30,7 @@ impl Store {
         format!("http://{}", self.running.as_ref().unwrap().app.config.listen.address)
     }
 
-    /// Makes a mount there.
+    /// Creates a mount in the external store.
     fn mount(&self, name: &str, body: &str) {
         let mut stream = TcpStream::connect(self.address().trim_start_matches("http://")).unwrap();
         let length = body.len();
@@ -44,12 +44,12 @@ impl Store {
 
     fn stop(&mut self) {
         if let Some(running) = self.running.take() {
-            // It has a runtime of its own, and this may be called within one.
+            // The server has its own runtime, and this may be called from inside another.
             std::thread::spawn(|| running.stop()).join().unwrap();
         }
     }
 
-    /// What a mount is enabled with.
+    /// Returns the request body that enables a mount backed by `mount` in this store.
     fn enable(&self, mount: &str) -> Value {
         json!({ "type": "openbao", "store": { "address": self.address(), "mount": mount, "token": "there" } })
     }
@@ -65,7 +65,7 @@ async fn post(worker: &Rc<Worker>, path: &str, body: &Value) -> (u16, Value) {
     ask(worker, "root", "POST", path, &body.to_string()).await
 }
 
-/// Runs `test` with `legacy/`, whose secrets are those in `secret/` of another server.
+/// Runs `test` with a mount `legacy/` backed by `secret/` on another server.
 fn in_front_of_a_store(test: impl AsyncFnOnce(&Rc<Worker>, &mut Store)) {
     let mut store = Store::start();
     on_a_node(async |worker, _| {
@@ -75,7 +75,7 @@ fn in_front_of_a_store(test: impl AsyncFnOnce(&Rc<Worker>, &mut Store)) {
     });
 }
 
-/// Without what differs from request to request, and by who did it.
+/// Strips the fields that vary by request or by caller.
 fn plain(mut told: Value) -> Value {
     match &mut told {
         Value::Object(members) => {
@@ -94,7 +94,7 @@ fn plain(mut told: Value) -> Value {
 }
 
 #[test]
-fn a_mount_elsewhere_answers_as_one_that_stands_here() {
+fn external_kv2_mount_responds_like_local_mount() {
     in_front_of_a_store(async |worker, _| {
         for (method, path, body) in [
             ("GET", "data/a/b", ""),
@@ -156,7 +156,7 @@ fn a_mount_elsewhere_answers_as_one_that_stands_here() {
 }
 
 #[test]
-fn version_1_answers_as_one_that_stands_here() {
+fn external_kv1_mount_responds_like_local_mount() {
     in_front_of_a_store(async |worker, store| {
         assert_eq!(post(worker, "sys/mounts/plain", &json!({ "type": "kv" })).await.0, 204);
         store.mount("plain", r#"{"type":"kv"}"#);
@@ -183,7 +183,7 @@ fn version_1_answers_as_one_that_stands_here() {
 }
 
 #[test]
-fn who_may_only_make_a_secret_changes_none() {
+fn create_and_update_capabilities_are_distinct() {
     in_front_of_a_store(async |worker, _| {
         for (name, capability) in [("makes", "create"), ("changes", "update")] {
             let policy = format!("path \"legacy/data/*\" {{ capabilities = [\"{capability}\"] }}");
@@ -200,7 +200,7 @@ fn who_may_only_make_a_secret_changes_none() {
 }
 
 #[test]
-fn what_does_not_work_is_not_mounted() {
+fn rejects_mount_with_invalid_store_config() {
     in_front_of_a_store(async |worker, store| {
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         for (name, value, why) in [
@@ -228,7 +228,7 @@ fn what_does_not_work_is_not_mounted() {
 }
 
 #[test]
-fn credentials_are_shown_nowhere_and_sent_to_no_other_address() {
+fn credentials_are_never_shown_or_sent_to_another_address() {
     in_front_of_a_store(async |worker, store| {
         let (status, told) = ask(worker, "root", "GET", "sys/mounts/legacy/store", "").await;
         let shown = &told["data"];
@@ -244,7 +244,7 @@ fn credentials_are_shown_nowhere_and_sent_to_no_other_address() {
         assert_eq!(status, 400);
         assert_eq!(post(worker, "sys/mounts/legacy/store", &json!({ "token": "there" })).await.0, 204);
         assert_eq!(post(worker, "legacy/data/a", &json!({ "data": {} })).await.0, 200);
-        // A mount whose path ends so is no store.
+        // A mount path ending in `/store` is not mistaken for the store endpoint.
         assert_eq!(post(worker, "sys/mounts/team/store", &json!({ "type": "kv" })).await.0, 204);
         assert_eq!(ask(worker, "root", "GET", "sys/mounts/team/store", "").await.1["data"]["type"], "kv");
         assert_eq!(ask(worker, "root", "GET", "sys/mounts/secret/store", "").await.0, 400);
@@ -253,7 +253,7 @@ fn credentials_are_shown_nowhere_and_sent_to_no_other_address() {
 }
 
 #[test]
-fn a_store_that_stops_is_told_apart_from_a_secret_that_is_not_there() {
+fn unavailable_store_is_distinct_from_missing_secret() {
     in_front_of_a_store(async |worker, store| {
         post(worker, "legacy/data/a", &json!({ "data": { "k": "v", "l": "w" } })).await;
         let uri = "openbao+kv2://legacy/a#k";
@@ -281,12 +281,12 @@ fn a_store_that_stops_is_told_apart_from_a_secret_that_is_not_there() {
         assert!(told["data"]["state"]["since"].is_string(), "{told}");
         let (_, told) =
             ask(worker, "root", "GET", &format!("grants/{}", grant["grant_id"].as_str().unwrap()), "").await;
-        assert_eq!(told["uses"], 1, "no use is taken for what cannot be had: {told}");
+        assert_eq!(told["uses"], 1, "a failed read consumes no grant use: {told}");
     });
 }
 
 #[test]
-fn records_say_who_keeps_the_secret() {
+fn audit_records_name_the_provider() {
     in_front_of_a_store(async |worker, _| {
         post(worker, "legacy/data/a", &json!({ "data": {} })).await;
         ask(worker, "root", "GET", "legacy/data/a", "").await;
@@ -307,9 +307,9 @@ fn records_say_who_keeps_the_secret() {
     });
 }
 
-/// Whichever way a change takes to the store.
+/// Covers both bulk operations that write a value to the store.
 #[test]
-fn no_change_is_sent_before_it_is_on_record() {
+fn changes_are_audited_before_they_are_sent() {
     in_front_of_a_store(async |worker, _| {
         let set = json!({ "op": "set", "uri": "openbao+kv2://legacy/b", "value": { "k": "v" }, "expected_version": 0 });
         let copy = json!({ "op": "copy", "from": "openbao+kv2://legacy/b", "to": "openbao+kv2://legacy/c" });
@@ -326,7 +326,7 @@ fn no_change_is_sent_before_it_is_on_record() {
 }
 
 #[test]
-fn uris_reach_the_store() {
+fn uris_resolve_to_external_store() {
     in_front_of_a_store(async |worker, _| {
         for value in ["one", "two"] {
             post(worker, "legacy/data/app/db", &json!({ "data": { "password": value, "user": "u" } })).await;
@@ -361,7 +361,7 @@ fn uris_reach_the_store() {
 }
 
 #[test]
-fn a_mount_moves_and_goes_and_the_store_keeps_its_secrets() {
+fn remount_and_unmount_leave_external_secrets_intact() {
     in_front_of_a_store(async |worker, store| {
         post(worker, "legacy/data/a", &json!({ "data": {} })).await;
         assert_eq!(post(worker, "sys/remount", &json!({ "from": "legacy", "to": "later" })).await.0, 200);
@@ -370,13 +370,13 @@ fn a_mount_moves_and_goes_and_the_store_keeps_its_secrets() {
         let entries = || worker.reader().count(keyward_model::Table::Entries).unwrap();
         assert_eq!(entries(), 1);
         assert_eq!(ask(worker, "root", "DELETE", "sys/mounts/later", "").await.0, 204);
-        assert_eq!(entries(), 0, "the credentials go with the mount");
+        assert_eq!(entries(), 0, "the credentials are deleted with the mount");
         assert_eq!(post(worker, "sys/mounts/again", &store.enable("secret")).await.0, 204);
         assert_eq!(ask(worker, "root", "GET", "again/data/a", "").await.0, 200);
     });
 }
 
-/// A token with one ACL policy.
+/// Creates a token with one ACL policy.
 async fn token_with(worker: &Rc<Worker>, policy: &str) -> &'static str {
     assert_eq!(post(worker, "sys/policies/acl/limited", &json!({ "policy": policy })).await.0, 204);
     assert_eq!(post(worker, "auth/token/create", &json!({ "id": "limited", "policies": ["limited"] })).await.0, 200);
@@ -394,7 +394,7 @@ fn concurrent_creates_do_not_overwrite_each_other() {
 }
 
 #[test]
-fn a_copy_that_a_parameter_rule_refuses_sends_no_version() {
+fn copy_denied_by_parameter_rule_sends_no_version() {
     in_front_of_a_store(async |worker, _| {
         // The large versions exceed what a batch checks before it begins.
         let large = "x".repeat(900_000);
@@ -422,7 +422,7 @@ fn a_copy_that_a_parameter_rule_refuses_sends_no_version() {
 }
 
 #[test]
-fn a_repeated_move_sends_the_labels_that_are_missing() {
+fn repeated_move_sends_missing_labels() {
     in_front_of_a_store(async |worker, _| {
         for path in ["secret/data/a", "legacy/data/a"] {
             assert_eq!(post(worker, path, &json!({ "data": { "k": "v" } })).await.0, 200);

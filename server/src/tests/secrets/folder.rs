@@ -14,7 +14,7 @@ fn folders(enforcement: &mut keyward_node::config::Enforcement, folder: &Path) {
 }
 
 #[test]
-fn files_are_read_as_first_versions_and_not_changed() {
+fn files_are_served_read_only_as_version_1() {
     let folder = tempfile::tempdir().unwrap();
     let set = |config: &mut keyward_node::config::Config| folders(&mut config.enforcement, folder.path());
     on_a_node_with(set, async |worker, _| {
@@ -62,7 +62,7 @@ fn files_are_read_as_first_versions_and_not_changed() {
 }
 
 #[test]
-fn a_mount_that_cannot_work_is_refused_with_the_reason() {
+fn rejects_invalid_mount_with_reason() {
     let folder = tempfile::tempdir().unwrap();
     let set = |config: &mut keyward_node::config::Config| folders(&mut config.enforcement, folder.path());
     on_a_node_with(set, async |worker, _| {
@@ -91,7 +91,7 @@ fn a_mount_that_cannot_work_is_refused_with_the_reason() {
 }
 
 #[test]
-fn where_guards_are_strict_no_yaml_file_is_used() {
+fn strict_mode_rejects_yaml_mounts() {
     let folder = tempfile::tempdir().unwrap();
     let set = |config: &mut keyward_node::config::Config| {
         folders(&mut config.enforcement, folder.path());

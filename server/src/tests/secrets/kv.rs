@@ -1,4 +1,5 @@
-//! Every route gives the answer of the plain KV route. `tests/tests/authorization` checks the same on a cluster.
+//! Checks that every route makes the same access decision as the plain KV route. `tests/suites/authorization` checks
+//! the same on a cluster.
 
 mod audit;
 mod changes;
@@ -23,7 +24,7 @@ async fn get(worker: &Rc<Worker>, token: &str, path: &str) -> (u16, Value) {
     ask(worker, token, "GET", path, "").await
 }
 
-/// Sends a request as root, which must succeed.
+/// Sends a request as root and asserts that it succeeds.
 async fn root(worker: &Rc<Worker>, method: &str, path: &str, body: &Value) -> Value {
     let (status, answer) = call(worker, "root", method, path, body).await;
     assert!(status < 300, "{method} {path}: {status} {answer}");
@@ -41,7 +42,7 @@ async fn label(worker: &Rc<Worker>, path: &str, team: &str) {
     root(worker, "POST", &format!("secret/metadata/{path}"), &json!({ "custom_metadata": { "team": team } })).await;
 }
 
-/// The metadata of a secret, or null.
+/// Returns a secret's metadata, or null if it does not exist.
 async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
     get(worker, "root", &format!("secret/metadata/{path}")).await.1["data"].take()
 }
@@ -76,7 +77,7 @@ fn uri(path: &str) -> String {
     format!("keyward+kv2://secret/{path}")
 }
 
-/// The status of a bulk request with one operation. An operation that fails after it was allowed counts as 409.
+/// Sends a bulk request with one operation and returns the status, or 409 if the operation was authorised but failed.
 async fn bulk(worker: &Rc<Worker>, token: &str, operation: Value) -> u16 {
     match call(worker, token, "POST", "bulk", &json!({ "operations": [operation] })).await {
         (200, answer) if answer["results"][0]["status"] != "done" => 409,

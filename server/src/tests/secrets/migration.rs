@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use crate::plugins::REGISTRY;
 use crate::testing::{ask, on_a_node_of};
 
-/// A store that is the mount `there` of the same node: each of its paths can be asked for, too.
+/// A fake external store backed by the mount `there` on the same node, so tests can also access its paths directly.
 struct There(Arc<Mount>, RefCell<Facts>);
 
 static THERE: Engine = Engine {
@@ -100,7 +100,7 @@ impl Provider for There {
     }
 }
 
-/// Runs `test` where the mount `m` has its secrets in the mount `there`.
+/// Runs `test` with a mount `m` whose external store is the mount `there`.
 fn with_a_store(test: impl AsyncFnOnce(&Rc<Worker>, &ManualClock)) {
     let engines: Vec<_> = REGISTRY.engines.iter().copied().chain([&THERE]).collect();
     let registry = Registry { engines: engines.leak(), ..REGISTRY };
@@ -136,19 +136,19 @@ async fn read(worker: &Rc<Worker>, path: &str) -> (u16, Value) {
     (status, answer["data"]["data"]["k"].clone())
 }
 
-/// Begins a step.
+/// Starts a migration step.
 async fn begin(worker: &Rc<Worker>, step: &str) -> (u16, Value) {
     ask(worker, "root", "POST", "sys/mounts/m/migration", &json!({ "step": step }).to_string()).await
 }
 
-/// Does a step, by a leader that knows nothing but the rows.
+/// Runs a migration step with a fresh runner, like a new leader that has only the stored rows.
 async fn step(worker: &Rc<Worker>, step: &str) -> Value {
     let (status, answer) = begin(worker, step).await;
     assert_eq!(status, 200, "{answer}");
     finish(worker, Runner::new(&WORKFLOW)).await
 }
 
-/// Goes on until it is done, or something is in the way.
+/// Drives the runner until the step completes or reports a problem.
 async fn finish(worker: &Rc<Worker>, mut works: Runner) -> Value {
     loop {
         works.turn(worker).await.unwrap();
@@ -164,7 +164,7 @@ async fn state(worker: &Rc<Worker>) -> Value {
     done(worker, "GET", "sys/mounts/m/migration", "").await
 }
 
-/// What the metadata of a secret says, but for who did it: that is not taken over.
+/// Returns a secret's metadata without attribution, which is not migrated.
 async fn metadata(worker: &Rc<Worker>, path: &str) -> Value {
     let mut shown = done(worker, "GET", path, "").await;
     shown["last_updated_by"] = Value::Null;
@@ -178,7 +178,7 @@ fn rows(worker: &Worker) -> [u64; 4] {
     [Table::Secrets, Table::SecretIds, Table::Folders, Table::Works].map(|table| worker.reader().count(table).unwrap())
 }
 
-/// Secrets of every kind.
+/// Fills the external store with secrets of every kind.
 async fn fill(worker: &Rc<Worker>) {
     for number in 1..=12 {
         write(worker, "there/data/app/db", &format!("v{number}")).await;
@@ -204,7 +204,7 @@ async fn fill(worker: &Rc<Worker>) {
 }
 
 #[test]
-fn a_mount_moves_in_and_nobody_notices() {
+fn migration_is_transparent_to_clients() {
     with_a_store(async |worker, _| {
         fill(worker).await;
         let plan = begin(worker, "plan").await.1["data"].clone();
@@ -215,7 +215,7 @@ fn a_mount_moves_in_and_nobody_notices() {
             (&json!("copied"), &json!(304), &Value::Null)
         );
         assert_eq!(step(worker, "verify").await["notes"], json!([]));
-        // Until the switch all of it comes from there.
+        // Until the switch, all reads are served by the external store.
         write(worker, "there/data/late", "late").await;
         assert_eq!(read(worker, "m/data/late").await, (200, json!("late")));
         write(worker, "m/data/app", "through the mount").await;
@@ -241,7 +241,7 @@ fn a_mount_moves_in_and_nobody_notices() {
 }
 
 #[test]
-fn what_changed_since_is_copied_again_and_no_more() {
+fn second_copy_transfers_only_changes() {
     with_a_store(async |worker, clock| {
         fill(worker).await;
         step(worker, "copy").await;
@@ -267,7 +267,7 @@ fn what_changed_since_is_copied_again_and_no_more() {
 }
 
 #[test]
-fn a_copy_that_was_cut_off_goes_on_where_it_was() {
+fn interrupted_copy_resumes() {
     with_a_store(async |worker, _| {
         fill(worker).await;
         begin(worker, "copy").await;
@@ -275,7 +275,7 @@ fn a_copy_that_was_cut_off_goes_on_where_it_was() {
         first.round(worker).await.unwrap();
         let cut = state(worker).await;
         assert_eq!((&cut["state"], &cut["secrets"]), (&json!("copying"), &json!(256)));
-        // Nobody sees what was copied.
+        // The copied data is not visible yet.
         assert_eq!(done(worker, "GET", "sys/mounts/m", "").await["type"], "there");
         let copied = finish(worker, Runner::new(&WORKFLOW)).await;
         assert_eq!(
@@ -283,7 +283,7 @@ fn a_copy_that_was_cut_off_goes_on_where_it_was() {
             (&json!("copied"), &json!(304), &json!(304))
         );
         assert_eq!(step(worker, "verify").await["notes"], json!([]));
-        // The one that was cut off finds that its pass counts no more.
+        // The interrupted runner detects that its pass is obsolete.
         begin(worker, "copy").await;
         assert_eq!(finish(worker, first).await["secrets"], 304);
         assert_eq!(step(worker, "verify").await["notes"], json!([]));
@@ -291,7 +291,7 @@ fn a_copy_that_was_cut_off_goes_on_where_it_was() {
 }
 
 #[test]
-fn what_is_written_while_a_mount_is_switched_is_there_afterwards() {
+fn writes_during_switch_are_preserved() {
     with_a_store(async |worker, clock| {
         fill(worker).await;
         step(worker, "copy").await;
@@ -299,7 +299,7 @@ fn what_is_written_while_a_mount_is_switched_is_there_afterwards() {
         begin(worker, "switch").await;
         let mut works = Runner::new(&WORKFLOW);
         works.round(worker).await.unwrap();
-        // The pass is past these by now.
+        // The pass has already visited these paths.
         write(worker, "m/data/app/deep/er/still", "written meanwhile").await;
         write(worker, "m/data/app/new", "made meanwhile").await;
         done(worker, "DELETE", "m/metadata/many/1", "").await;
@@ -312,7 +312,7 @@ fn what_is_written_while_a_mount_is_switched_is_there_afterwards() {
 }
 
 #[test]
-fn a_secret_that_is_larger_than_a_command_comes_in_pieces() {
+fn secret_larger_than_a_command_is_copied_in_chunks() {
     with_a_store(async |worker, _| {
         for _ in 0..9 {
             write(worker, "there/data/large", &"x".repeat(600 << 10)).await;
@@ -324,7 +324,7 @@ fn a_secret_that_is_larger_than_a_command_comes_in_pieces() {
 }
 
 #[test]
-fn a_cancelled_migration_leaves_nothing() {
+fn cancelled_migration_leaves_no_rows() {
     with_a_store(async |worker, _| {
         let before = rows(worker);
         fill(worker).await;
@@ -340,7 +340,7 @@ fn a_cancelled_migration_leaves_nothing() {
 }
 
 #[test]
-fn the_way_back_takes_along_what_changed_here() {
+fn rollback_copies_local_changes_to_external_store() {
     with_a_store(async |worker, clock| {
         fill(worker).await;
         step(worker, "copy").await;
@@ -356,11 +356,11 @@ fn the_way_back_takes_along_what_changed_here() {
         done(worker, "DELETE", "m/data/many/7", "").await;
         done(worker, "DELETE", "m/metadata/many/8", "").await;
         done(worker, "POST", "m/metadata/many/9", r#"{"custom_metadata":{"a":"b"}}"#).await;
-        // On both sides.
+        // Changed on both sides.
         write(worker, "m/data/many/10", "ours").await;
         clock.advance(1);
         write(worker, "there/data/many/10", "theirs").await;
-        // There only: nothing to be said.
+        // Changed only in the external store: no conflict.
         write(worker, "there/data/many/11", "theirs").await;
 
         let refused = step(worker, "back").await;
@@ -394,7 +394,7 @@ fn the_way_back_takes_along_what_changed_here() {
             assert_eq!(read(worker, &path("still")).await, (200, json!("written here")));
         }
         assert_eq!(done(worker, "GET", "there/metadata/many/9", "").await["custom_metadata"], json!({ "a": "b" }));
-        // And here again.
+        // Switch to local storage again.
         assert_eq!(step(worker, "switch").await["state"], "switched");
         assert_eq!(read(worker, "m/data/many/11").await, (200, json!("theirs")));
         assert_eq!(step(worker, "finish").await["state"], "none");
@@ -403,9 +403,9 @@ fn the_way_back_takes_along_what_changed_here() {
     });
 }
 
-/// The leader that held them back may be gone, and the store with it.
+/// The leader that blocked writes may have failed, and the external store too.
 #[test]
-fn changes_are_not_held_back_while_the_store_is_away() {
+fn writes_are_not_blocked_while_store_is_unavailable() {
     with_a_store(async |worker, _| {
         write(worker, "m/data/a", "1").await;
         step(worker, "copy").await;
@@ -423,7 +423,7 @@ fn changes_are_not_held_back_while_the_store_is_away() {
 }
 
 #[test]
-fn steps_have_their_turn() {
+fn rejects_steps_out_of_order() {
     with_a_store(async |worker, _| {
         write(worker, "there/data/a", "x").await;
         for step in ["verify", "switch", "back", "cancel", "finish", "nonsense", ""] {
@@ -440,9 +440,9 @@ fn steps_have_their_turn() {
     });
 }
 
-/// The store has no attributes, so its plain readers would get the value.
+/// The external store has no attributes, so any of its readers would get the value.
 #[test]
-fn protected_secrets_are_conflicts_on_the_way_back() {
+fn protected_secrets_conflict_on_rollback() {
     with_a_store(async |worker, _| {
         write(worker, "there/data/imported", "known there").await;
         step(worker, "copy").await;

@@ -5,7 +5,7 @@ use keyward_secrets::rewrap::*;
 use crate::testing::{ask, on_a_node};
 
 #[test]
-fn a_pass_that_was_cut_off_is_finished_by_the_next() {
+fn interrupted_pass_is_finished_by_the_next() {
     on_a_node(async |worker, _| {
         let secrets = 2 * ROWS_PER_COMMAND;
         for number in 0..secrets {
@@ -19,7 +19,7 @@ fn a_pass_that_was_cut_off_is_finished_by_the_next() {
         while done() == 0 {
             assert!(first.step(worker).await.unwrap());
         }
-        assert!(done() < secrets, "it was cut off");
+        assert!(done() < secrets, "the pass is incomplete");
 
         let mut next = Progress::default();
         while next.step(worker).await.unwrap() {}
@@ -28,7 +28,7 @@ fn a_pass_that_was_cut_off_is_finished_by_the_next() {
     });
 }
 
-/// Whether all rows and versions are sealed by `epoch`.
+/// Returns whether all rows and versions are encrypted under `epoch`.
 pub(in crate::tests) fn is_done(reader: &keyward_storage::Reader, epoch: u32) -> bool {
     let sealed = Table::ALL.into_iter().filter(|table| *table != Table::Config);
     let rows: Vec<_> = sealed.flat_map(|table| reader.scan(table, None, usize::MAX).unwrap()).collect();

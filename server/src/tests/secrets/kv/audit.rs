@@ -6,7 +6,7 @@ fn reference(worker: &Worker, path: &str) -> String {
     references::of_uri(&worker.app.barrier.keyring().unwrap(), &uri(path)).resource
 }
 
-/// The records with this event name. A read comes first, so that those of writes are in the file.
+/// Returns the audit records of `event`. Sends a read first, so that the records of earlier writes are in the file.
 async fn recorded(worker: &Rc<Worker>, event: &str) -> Vec<Value> {
     get(worker, "root", "sys/mounts").await;
     records(worker).into_iter().filter(|record| record["event"] == event).collect()
@@ -25,7 +25,7 @@ fn bulk_records_its_purpose() {
 }
 
 #[test]
-fn the_refusal_of_a_disabled_entity_names_the_secret() {
+fn denial_for_disabled_entity_names_the_secret() {
     on_a_node(async |worker, _| {
         root(worker, "POST", "sys/auth/userpass", &json!({ "type": "userpass" })).await;
         root(worker, "POST", "auth/userpass/users/ann", &json!({ "password": "pw" })).await;

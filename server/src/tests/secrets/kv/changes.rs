@@ -11,7 +11,7 @@ fn set(path: &str, value: &str, expected: Value) -> Value {
 }
 
 #[test]
-fn parameter_rules_see_the_value_that_bulk_writes() {
+fn parameter_rules_apply_to_bulk_values() {
     on_a_node(async |worker, _| {
         write(worker, "source", &["bad", "good"]).await;
         for (caller, capabilities, limit) in [
@@ -102,7 +102,7 @@ fn labels_change_only_where_the_metadata_route_allows_it() {
 }
 
 #[test]
-fn no_route_deletes_versions_that_the_delete_route_refuses() {
+fn no_route_deletes_versions_that_the_delete_route_denies() {
     on_a_node(async |worker, _| {
         write(worker, "db", &["one", "two"]).await;
         let (id, before) = (id_of(worker, "db").await, metadata(worker, "db").await);
@@ -173,7 +173,7 @@ fn disabling_a_version_obeys_parameter_rules() {
 }
 
 #[test]
-fn a_move_does_not_take_a_partial_copy_for_a_whole_one() {
+fn move_does_not_treat_partial_copy_as_complete() {
     on_a_node(async |worker, _| {
         write(worker, "history", &["one", "two"]).await;
         write(worker, "labelled", &["one"]).await;
@@ -190,7 +190,7 @@ fn a_move_does_not_take_a_partial_copy_for_a_whole_one() {
 }
 
 #[test]
-fn a_caller_with_create_alone_can_repeat_a_request() {
+fn create_only_caller_can_retry_request() {
     on_a_node(async |worker, _| {
         write(worker, "source", &["value"]).await;
         token(worker, "app", r#"path "secret/data/*" { capabilities = ["create", "read"] }"#).await;
@@ -207,7 +207,7 @@ fn a_caller_with_create_alone_can_repeat_a_request() {
 }
 
 #[test]
-fn a_refusal_names_the_route_that_caused_it() {
+fn denial_names_the_route_that_caused_it() {
     on_a_node(async |worker, _| {
         for (path, team) in [("source", "red"), ("old", "blue")] {
             write(worker, path, &["value"]).await;

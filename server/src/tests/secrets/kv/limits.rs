@@ -10,7 +10,7 @@ use keyward_secrets::store::SecretStore;
 use crate::testing::{on_a_node, request};
 
 #[test]
-fn an_atomic_batch_stops_at_the_operation_that_passes_the_size_limit() {
+fn atomic_batch_stops_at_operation_that_exceeds_size_limit() {
     on_a_node(async |worker, _| {
         let value = "x".repeat(1 << 20);
         write(worker, "large", &[value.as_str(); 3]).await;

@@ -14,7 +14,7 @@ async fn list(worker: &Rc<Worker>, token: &str, method: &str, path: &str) -> Val
     answer["data"].take()
 }
 
-/// The paths on each page of a search.
+/// Runs a search and returns the paths on each page.
 async fn search(worker: &Rc<Worker>, token: &str) -> Vec<Vec<String>> {
     let (mut pages, mut body) = (Vec::new(), json!({}));
     loop {
@@ -74,7 +74,7 @@ fn detailed_metadata_needs_the_right_to_read_the_metadata() {
             assert_eq!(shown, json!({ "keys": ["a", "b"], "key_info": { "a": {}, "b": {} } }), "{caller}");
         }
 
-        // OpenBao's own way to grant it.
+        // The way OpenBao grants this access.
         let policy = r#"path "secret/detailed-metadata/*" { capabilities = ["list"] }
             path "secret/metadata/dev/b" { capabilities = ["deny"] }"#;
         token(worker, "explicit", policy).await;
@@ -97,7 +97,7 @@ fn a_search_obeys_the_page_size_of_the_policy() {
 }
 
 #[test]
-fn a_search_does_not_tell_whether_a_mount_exists() {
+fn search_does_not_reveal_whether_mount_exists() {
     on_a_node(async |worker, _| {
         token(worker, "nobody", "").await;
         let search = async |token, mount| {
@@ -110,7 +110,7 @@ fn a_search_does_not_tell_whether_a_mount_exists() {
 }
 
 #[test]
-fn a_grant_header_does_not_tell_whether_an_id_exists() {
+fn grant_header_does_not_reveal_whether_id_exists() {
     on_a_node(async |worker, _| {
         fill(worker).await;
         token(worker, "app", r#"path "secret/data/dev/a" { capabilities = ["read"] }"#).await;

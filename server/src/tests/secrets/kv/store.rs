@@ -32,7 +32,7 @@ use crate::plugins::REGISTRY;
 use keyward_secrets::store::SecretStore;
 use crate::testing::{on_a_node, on_a_node_of, request};
 
-/// Calls the store directly, on the mount `secret/` as it was when this was made.
+/// Calls the store directly, using a snapshot of the mount `secret/` taken at construction.
 struct Direct<'a> {
     worker: &'a Worker,
     mount: Arc<Mount>,
@@ -51,7 +51,7 @@ impl<'a> Direct<'a> {
         operator.authorize(self.worker, &self.mount, path, operation, &self.facts).unwrap()
     }
 
-    /// Returns the numbers of the new versions.
+    /// Applies a change and returns the numbers of the new versions.
     async fn change(&self, path: &str, change: Change) -> Result<Vec<u64>, Refusal> {
         let authorization = self.authorize(path, change);
         Ok(self.worker.write(&self.facts, |draft| Ok(SecretStore::apply(draft, &authorization)?)).await?.0.versions)
@@ -115,7 +115,7 @@ fn versions_are_written_read_deleted_and_removed() {
 }
 
 #[test]
-fn attributes_decide_by_the_reason_for_opening_a_value() {
+fn attributes_restrict_reads_by_reason() {
     on_a_node(async |worker, _| {
         let store = Direct::new(worker);
         store.change("a", put("{}", None)).await.unwrap();
@@ -137,7 +137,7 @@ fn attributes_decide_by_the_reason_for_opening_a_value() {
 }
 
 #[test]
-fn malformed_paths_and_disabled_versions_are_refused() {
+fn rejects_malformed_paths_and_disabled_versions() {
     on_a_node(async |worker, _| {
         let store = Direct::new(worker);
         for path in ["", "a/", "a//b"] {
@@ -152,7 +152,7 @@ fn malformed_paths_and_disabled_versions_are_refused() {
 }
 
 #[test]
-fn a_write_to_a_mount_that_changed_since_the_decision_is_refused() {
+fn rejects_write_if_mount_changed_after_authorization() {
     on_a_node(async |worker, _| {
         let store = Direct::new(worker);
         let refused = Err(Refusal::NoRoute("secret/".to_owned()));
@@ -166,7 +166,7 @@ fn a_write_to_a_mount_that_changed_since_the_decision_is_refused() {
 }
 
 #[test]
-fn members_come_in_the_order_of_their_names_whenever_they_were_written() {
+fn json_keys_are_sorted_regardless_of_stored_order() {
     on_a_node(async |worker, _| {
         let text = async |path: &str| {
             let asked = Rc::new(request(worker, "root", "GET", path, ""));
@@ -176,7 +176,7 @@ fn members_come_in_the_order_of_their_names_whenever_they_were_written() {
             (r#"{"b":{"d":1.0,"c":2},"a":[{"z":1,"y":2}]}"#, r#"{"a":[{"y":2,"z":1}],"b":{"c":2,"d":1.0}}"#);
         assert_eq!(ask(worker, "root", "PUT", "secret/data/new", &format!("{{\"data\":{written}}}")).await.0, 200);
         assert_eq!(ask(worker, "root", "PUT", "cubbyhole/new", written).await.0, 204);
-        // As a release wrote it that kept the order.
+        // Simulate a value written by an older release that preserved key order.
         Direct::new(worker).change("old", Change::write(SecretBytes::new(written.into()), None)).await.unwrap();
         for path in ["secret/data/new", "secret/data/old", "cubbyhole/new"] {
             let text = text(path).await;
@@ -189,7 +189,7 @@ fn members_come_in_the_order_of_their_names_whenever_they_were_written() {
     });
 }
 
-/// An endpoint that reads a value although no policy was asked about that gets no authorization.
+/// An endpoint gets no authorization to read a value unless a policy check covered that read.
 #[test]
 fn an_unguarded_endpoint_cannot_read() {
     fn leak(context: &Context<'_>, _: &str) -> Result<keyward_wire::answer::Answer, Refusal> {

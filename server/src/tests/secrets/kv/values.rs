@@ -42,7 +42,7 @@ fn a_version_that_the_same_batch_makes_old_is_not_copied() {
 }
 
 #[test]
-fn every_spelling_of_the_current_version_meets_a_deny_on_it() {
+fn deny_on_current_version_covers_every_spelling() {
     on_a_node(async |worker, _| {
         write(worker, "prod/db", &["old", "current"]).await;
         token(worker, "app", r#"path "secret/*" { capabilities = ["read"] }"#).await;
@@ -58,7 +58,7 @@ fn every_spelling_of_the_current_version_meets_a_deny_on_it() {
 }
 
 #[test]
-fn a_rule_opens_no_route_to_a_secret_that_an_acl_denies() {
+fn rule_cannot_override_acl_deny_on_any_route() {
     on_a_node(async |worker, _| {
         for path in ["prod/db", "dev/db"] {
             write(worker, path, &["one", "two"]).await;
@@ -87,7 +87,7 @@ fn a_rule_opens_no_route_to_a_secret_that_an_acl_denies() {
 }
 
 #[test]
-fn a_wildcard_does_not_open_denied_metadata_through_routes_that_vault_lacks() {
+fn wildcard_does_not_expose_denied_metadata_via_non_vault_routes() {
     on_a_node(async |worker, _| {
         write(worker, "prod/db", &["one"]).await;
         let all = r#"path "secret/*" { capabilities = ["read", "list", "update"] }"#;
@@ -105,7 +105,7 @@ fn a_wildcard_does_not_open_denied_metadata_through_routes_that_vault_lacks() {
 }
 
 #[test]
-fn a_wildcard_opens_no_more_than_narrower_rules_on_the_usual_routes() {
+fn wildcard_grants_no_more_than_narrower_rules_on_standard_routes() {
     on_a_node(async |worker, _| {
         root(worker, "POST", "sys/mounts/mail-aliases", &json!({ "type": "kv-v2" })).await;
         for value in ["one", "two"] {
@@ -131,7 +131,7 @@ fn a_wildcard_opens_no_more_than_narrower_rules_on_the_usual_routes() {
 }
 
 #[test]
-fn an_alias_does_not_pass_a_parameter_rule_on_version() {
+fn alias_does_not_bypass_parameter_rule_on_version() {
     on_a_node(async |worker, _| {
         write(worker, "prod/db", &["old", "current"]).await;
         token(
