@@ -1,6 +1,6 @@
-//! The configuration of Vault's agent. Each part of the agent reads its own blocks.
+//! Parses Vault agent configuration. Each component of the agent reads its own blocks.
 //!
-//! A setting without a counterpart is a warning. One that protects something is an error if it cannot be honoured.
+//! Unsupported settings produce a warning, or an error if they are security-relevant.
 
 mod block;
 
@@ -17,11 +17,11 @@ use super::proxy::{self, Lending};
 use super::template::Templates;
 use super::token::AutoAuth;
 
-/// Where users and groups have their names.
+/// Files that map user and group names to IDs.
 pub(super) const USERS: &str = "/etc/passwd";
 pub(super) const GROUPS: &str = "/etc/group";
 
-/// Settings of the block `vault`, and the variables that go before them.
+/// Settings of the `vault` block, each with the environment variable that overrides it.
 const CONNECTION: [(&str, &str); 8] = [
     ("address", "ADDR"),
     ("ca_cert", "CACERT"),
@@ -35,7 +35,7 @@ const CONNECTION: [(&str, &str); 8] = [
 
 /// The configuration of an agent.
 pub struct Config {
-    /// How to reach the server, by the names of the variables.
+    /// Connection settings, keyed by environment variable name.
     pub connection: Vec<(&'static str, Setting)>,
     pub(super) auth: Option<AutoAuth>,
     pub(super) templates: Templates,
@@ -49,16 +49,16 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads files and folders as one configuration. `exit_after_auth` is the flag.
+    /// Reads files and directories as one configuration. `exit_after_auth` is the command-line flag.
     ///
     /// # Errors
-    /// A file cannot be read, or a setting cannot be honoured.
+    /// A file cannot be read, or a setting is invalid or unsupported.
     pub fn read(paths: &[PathBuf], exit_after_auth: bool) -> Result<Self, Error> {
         let mut all = Vec::new();
         for path in paths {
             for file in config_files(path).map_err(|error| Error::file(path, "cannot read", &error))? {
                 let text = files::read_text(&file).map_err(|error| Error::file(&file, "cannot read", &error))?;
-                // Also inside of a template, the editor's line ends are not the application's.
+                // Normalise line endings, also inside templates: the editor's CRLF must not reach the application.
                 let found = entries(&text.replace("\r\n", "\n"));
                 all.extend(found.map_err(|why| Error::Invalid(format!("{}: {why}", file.display())))?);
             }
@@ -103,7 +103,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Whether the blocks fit together.
+    /// Checks that the blocks are consistent with each other.
     fn check(&self) -> Result<(), String> {
         let lends = self.proxy.lending != Lending::Never;
         let Some(auth) = &self.auth else {
@@ -132,10 +132,10 @@ impl Config {
     }
 }
 
-/// The file itself, or the `.hcl` and `.json` files of a folder in the order of their names.
+/// Returns `path` if it is a file, or the `.hcl` and `.json` files in the directory, sorted by name.
 ///
 /// # Errors
-/// The folder cannot be read.
+/// The directory cannot be read.
 pub fn config_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_types_and_json_say_the_same() {
+    fn labels_type_settings_and_json_are_equivalent() {
         for text in [
             r#"auto_auth { method "token_file" { config = { token_file_path = "t" } }
                  sink "file" { config = { path = "a", mode = 0600 } }  sink { type = "file" config { path = "b" } } }
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_honoured_is_refused() {
+    fn rejects_invalid_and_unsupported_settings() {
         let template = |more: &str| format!(r#"template {{ destination = "d" contents = "c" {more} }}"#);
         for (auth, rest, message) in [
             (

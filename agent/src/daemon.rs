@@ -1,4 +1,4 @@
-//! Starts the parts of the agent, and waits for its end.
+//! Starts the agent's components and runs until shutdown.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Runs until a signal, or until the work of `exit_after_auth` is done.
+    /// Runs until a signal arrives or, with `exit_after_auth`, until everything is written.
     ///
     /// # Errors
-    /// The configuration cannot be honoured, or it says to give up after a failure.
+    /// The configuration cannot be applied, or it says to exit after a failure.
     pub fn run(self) -> Result<(), Error> {
         let Self { config, client, login_client, explain, on_ready } = self;
         let address = &client.target().address;
@@ -68,7 +68,7 @@ impl Agent {
     }
 }
 
-/// Files that are removed when the agent ends.
+/// Files that are removed on shutdown.
 #[derive(Default)]
 struct Leftovers(Vec<PathBuf>);
 
@@ -83,7 +83,7 @@ pub(crate) fn spawn(state: &Arc<State>, work: impl FnOnce(&State) + Send + 'stat
     thread::spawn(move || work(&state));
 }
 
-/// Waits for the end, and calls `on_ready` when the files are there.
+/// Handles signals and progress until shutdown. Calls `on_ready` once the files are written.
 async fn attend(
     state: &State,
     [mut terminate, mut interrupt, mut hangup]: [Signal; 3],
@@ -94,7 +94,7 @@ async fn attend(
 ) -> Result<(), Error> {
     let mut is_ready = false;
     loop {
-        // Not after the commands: `systemctl reload` of a unit that waits for this one would wait for ever.
+        // Readiness does not wait for the commands: `systemctl reload` of a unit ordered after this one would deadlock.
         if !is_ready && awaited.iter().all(|step| *step == Progress::CommandsRun) {
             is_ready = true;
             tracing::info!("the agent is ready");
@@ -116,6 +116,6 @@ async fn attend(
             _ = interrupt.recv() => break,
         }
     }
-    // Whoever waits for the files must not take this for success.
+    // A caller that waits for the files must not see this as success.
     if exit_after_auth { Err(Error::Local("stopped before everything was written".into())) } else { Ok(()) }
 }

@@ -1,13 +1,13 @@
-//! Errors as lines of the log.
+//! Formats errors as single log lines.
 
 use keyward_model::text::printable;
 use keyward_sdk::Error;
 
-/// Describes an error as the command line does: `error: `, the message, and a line for each hint. The hints name flags and
-/// variables, which only the caller knows.
+/// Formats an error as the CLI does: `error: `, the message, and one line per hint. The caller supplies it because
+/// hints name its flags and environment variables.
 pub type Explain = fn(&Error) -> String;
 
-/// An error of a request, with its hints, on one line.
+/// Formats a request error, with its hints, on one line.
 pub(crate) fn cause(explain: Explain, error: &Error) -> String {
     match error {
         // The hints for these are meant for a user at a terminal.
@@ -16,7 +16,7 @@ pub(crate) fn cause(explain: Explain, error: &Error) -> String {
     }
 }
 
-/// An error without hints, such as that of a file, on one line.
+/// Formats an error without hints, such as a file error, on one line.
 pub(crate) fn line(error: &Error) -> String {
     squeeze(&error.to_string().replace('\n', ";"))
 }

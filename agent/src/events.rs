@@ -1,4 +1,5 @@
-//! Hears of changes from the server, for the templates and the cache. Without events, templates depend on their interval.
+//! Subscribes to the server's change events for the templates and the cache. Without events, templates fall back to
+//! polling.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use keyward_sdk::time::Backoff;
 use super::state::{Change, State};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
-/// The pause after a refusal: the server has no events, or none for this token.
+/// Delay after a rejected subscription: the server has no event stream, or the token may not use it.
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) fn listen(state: &State) {
@@ -26,7 +27,7 @@ pub(super) fn listen(state: &State) {
                 tracing::debug!("listening for changes");
                 has_warned = false;
                 if last.is_none() {
-                    // A change before the stream began has no event in it.
+                    // Changes made before the stream opened are not in it.
                     state.changed(Change::All);
                 }
                 for event in stream {
@@ -41,18 +42,18 @@ pub(super) fn listen(state: &State) {
                         break;
                     }
                 }
-                // A stream ends with its token.
+                // The stream closes when its token expires or is revoked.
                 state.doubt_token();
             }
             Err(Error::Refused(refusal)) if refusal.status == 401 || refusal.is_about_token() => state.doubt_token(),
             Err(Error::Refused(refusal)) if refusal.status < 500 => {
                 if last.take().is_some() {
-                    // The id may be what is refused, and what came after it is lost.
+                    // The event ID may be the cause of the rejection. Events after it are lost.
                     state.with_cache(|cache| cache.forget(&Change::All));
                     continue;
                 }
                 if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!("changes are noticed by polling only: {}", state.cause(&Error::Refused(refusal)));
+                    tracing::warn!("changes are detected by polling only: {}", state.cause(&Error::Refused(refusal)));
                 }
                 state.is_replaced_within(&token, REFUSED_PAUSE);
             }

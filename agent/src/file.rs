@@ -1,4 +1,4 @@
-//! Files with secrets: replaced in one step, and never readable by more users than their settings say.
+//! Writes files that contain secrets: atomically, and never with wider access than configured.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io::{self, Write as _};
@@ -11,13 +11,13 @@ use zeroize::Zeroizing;
 
 use super::state::lock;
 
-/// The mode of a new file whose settings have none.
+/// Default mode of a new file.
 const MODE: u32 = 0o640;
 
-/// Held while a temporary file exists, so that the agent's end leaves none behind; true after that end.
+/// Locked while a temporary file exists, so that shutdown leaves none behind. True after shutdown.
 static STOPPED: Mutex<bool> = Mutex::new(false);
 
-/// Mode and owner as far as the configuration names them.
+/// The configured mode and owner, if any.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Access {
     pub(super) mode: Option<u32>,
@@ -25,7 +25,7 @@ pub(super) struct Access {
     pub(super) group: Option<u32>,
 }
 
-/// A file that the agent keeps.
+/// A file that the agent manages.
 pub(super) struct Destination {
     pub(super) path: PathBuf,
     pub(super) access: Access,
@@ -33,7 +33,7 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    /// Gives the file this content and its access, and returns whether it had to be replaced for that.
+    /// Sets the file's content, mode and owner. Returns whether the file had to be replaced.
     pub(super) fn write(&self, content: &[u8]) -> Result<bool, Error> {
         self.replace(content).map_err(|error| Error::file(&self.path, "cannot write", &error))
     }
@@ -60,7 +60,7 @@ impl Destination {
         }
         let mut fresh = tempfile::Builder::new().prefix(".keyward-").tempfile_in(folder)?;
         if let Some(old) = old {
-            // As far as this user may.
+            // Best effort: this user may lack the privilege.
             fchown(&fresh, None, Some(old.gid())).ok();
             fchown(&fresh, Some(old.uid()), None).ok();
         }
@@ -74,7 +74,8 @@ impl Destination {
         Ok(true)
     }
 
-    /// The file that is there, if its mode and owner can be believed: in a folder like `/tmp`, anybody may have put it there.
+    /// Returns the existing file's metadata if its mode and owner can be trusted. In a directory like `/tmp`, any user
+    /// may have created it.
     fn old(&self, folder: &Path) -> io::Result<Option<Metadata>> {
         let is_open = fs::metadata(folder)?.mode() & 0o002 != 0;
         let Ok(old) = fs::symlink_metadata(&self.path) else { return Ok(None) };
@@ -86,7 +87,7 @@ impl Destination {
     }
 }
 
-/// Waits for the file that is being written, and lets no other begin.
+/// Waits for the write in progress and prevents further writes.
 pub(super) fn stop_writing() {
     *lock(&STOPPED) = true;
 }
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_keeps_its_mode_and_a_link_is_not_followed() {
+    fn preserves_mode_and_does_not_follow_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let (path, other) = (folder.path().join("a"), folder.path().join("other"));
         let mut file = Destination { path: path.clone(), access: Access::default(), creates_folders: false };

@@ -1,8 +1,9 @@
-//! The agent: a long-running client that takes the configuration of Vault's and OpenBao's agent. [`run`] is its smaller
-//! sibling, which starts one program with secrets.
+//! The agent: a long-running client that accepts Vault and OpenBao agent configuration. [`run`] is a lighter
+//! alternative that starts one program with secrets.
 //!
-//! Reading order: `config`, `method` (one login), `token` (keeps one alive), `template` (files), `events` (notices changes),
-//! `proxy` (the socket and its cache). Each of the last four runs by itself; they meet in `state`, and `daemon` starts them.
+//! `token` maintains a token (logging in with `method`), `template` renders files, `events` watches for changes, and
+//! `proxy` serves the listeners and their cache. These four run concurrently and share `state`; `daemon` starts them
+//! from `config`.
 
 pub mod run;
 

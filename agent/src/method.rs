@@ -1,4 +1,4 @@
-//! One log-in. Credentials are read from their files each time.
+//! Auto-auth methods. Credentials are reread from their files for each login.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -12,16 +12,16 @@ use keyward_sdk::{Client, Error, files};
 use super::config::Block;
 use crate::describe;
 
-/// The longest file with a credential.
+/// Maximum size of a credential file.
 const CREDENTIAL_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) struct Method {
-    /// Where it is mounted, with `auth/`.
+    /// Mount path, including `auth/`.
     mount: String,
     kind: Kind,
 }
 
-/// The PEM files that the method `cert` names. They replace those of the connection for the login.
+/// The PEM files of the `cert` method. They override the connection's files for the login.
 pub struct CertFiles {
     /// The CA of the server.
     pub ca: Option<String>,
@@ -37,7 +37,7 @@ enum Kind {
         secret_id: Option<Credential>,
         wrapping: Option<Wrapping>,
     },
-    /// Also Kubernetes, which without a file takes the pod's token.
+    /// JWT or Kubernetes. Kubernetes uses the pod's service account token if no file is set.
     Jwt {
         role: Option<String>,
         jwt: Option<Credential>,
@@ -84,7 +84,7 @@ impl Method {
                 Kind::Jwt { role: config.text("role")?, jwt: Some(jwt) }
             }
             "cert" => {
-                // The files are read for each log-in anyway.
+                // The files are reread for each login anyway.
                 config.flag("reload")?;
                 let (certificate, key) = (config.text("client_cert")?, config.text("client_key")?);
                 Kind::Cert {
@@ -107,7 +107,7 @@ impl Method {
         if let Kind::Cert { files, .. } = &self.kind { Some(files) } else { None }
     }
 
-    /// Logs in, and gives the `auth` of the answer.
+    /// Logs in and returns the `auth` object of the response.
     pub(super) fn log_in(&mut self, client: &Client) -> Result<Auth, Error> {
         let (credentials, used) = match &mut self.kind {
             Kind::AppRole { role_id, secret_id: file, wrapping } => {
@@ -125,26 +125,26 @@ impl Method {
             }
             Kind::Cert { name, .. } => (Credentials::Cert { name: name.clone() }, None),
             Kind::Userpass { username, password: file } => {
-                // A password may begin or end with a blank.
+                // A password may begin or end with a space.
                 let password = Hidden::new(file.text()?.trim_end_matches(['\r', '\n']));
                 (Credentials::Userpass { username: username.clone(), password }, Some(&*file))
             }
             Kind::TokenFile(file) => return look_up(client, file.word()?),
         };
         let auth = client.login(&self.mount, &credentials)?;
-        // Only now: an agent that is restarted before the server answers still finds the file.
+        // Remove only after success, so that an agent restarted before the response still finds the file.
         used.into_iter().for_each(Credential::remove);
         Ok(auth)
     }
 
-    /// Whether somebody has put another token into the file of `token_file`.
+    /// Returns whether the `token_file` file now contains a different token.
     pub(super) fn has_other_token(&mut self, token: &Secret<String>) -> bool {
         let Kind::TokenFile(file) = &mut self.kind else { return false };
         file.word().is_ok_and(|found| found.expose() != token.expose())
     }
 }
 
-/// What the server knows of a token, in the shape of a log-in.
+/// Looks up a token and returns the result in the form of a login response.
 fn look_up(client: &Client, token: Secret<String>) -> Result<Auth, Error> {
     let info = client.with_token(&token)?.lookup_self()?;
     let ttl_s = info.limits().ttl_s.ok_or_else(|| Error::Unexpected("the token has no `ttl`".into()))?;
@@ -157,7 +157,7 @@ fn look_up(client: &Client, token: Secret<String>) -> Result<Auth, Error> {
     })
 }
 
-/// A file with a credential. While the file is missing or empty, what it held last counts.
+/// A credential file. While it is missing or empty, its last content is used.
 struct Credential {
     path: PathBuf,
     removes: bool,
@@ -180,12 +180,12 @@ impl Credential {
         }
     }
 
-    /// The text without blanks around it.
+    /// Returns the content without surrounding whitespace.
     fn word(&mut self) -> Result<Secret<String>, Error> {
         Ok(Secret::new(pasted(self.text()?).to_owned()))
     }
 
-    /// Removes the file if that is wanted, unless it has the next credential already.
+    /// Removes the file if so configured, unless it already contains the next credential.
     fn remove(&self) {
         let is_used = |text: Secret<String>| self.last.as_ref().is_some_and(|last| last.expose() == text.expose());
         if !self.removes || !read(&self.path).is_ok_and(is_used) {
@@ -207,11 +207,11 @@ fn read(path: &Path) -> io::Result<Secret<String>> {
     if pasted(text.expose()).is_empty() { Err(io::Error::other("it is empty")) } else { Ok(text) }
 }
 
-/// A secret id that comes wrapped.
+/// A response-wrapped secret ID.
 struct Wrapping {
-    /// The request that must have made the wrapping token.
+    /// The expected creation path of the wrapping token.
     path: String,
-    /// The last token, which opens only once, and what was in it.
+    /// The last wrapping token and its content, cached because a token unwraps only once.
     opened: Option<(Secret<String>, Hidden)>,
 }
 
@@ -223,7 +223,7 @@ impl Wrapping {
         let made_by = client.lookup_wrapping(&token)?.creation_path;
         if made_by != self.path.trim_matches('/') {
             return Err(Error::Local(format!(
-                "the wrapping token was made by `{made_by}`, not by `{}`: somebody may have replaced it",
+                "the wrapping token was created by `{made_by}`, not by `{}`: it may have been tampered with",
                 self.path
             )));
         }

@@ -1,7 +1,7 @@
-//! The local socket: requests go on to the server, with the agent's token if the configuration lends it.
+//! The API proxy: forwards requests to the server, with the auto-auth token if so configured.
 //!
-//! Reading order: `listener` (sockets), `request` (one request), `redact` (keeps the lent token out of responses), `cache` (answers
-//! for an outage), `recheck` (takes them back).
+//! `listener` accepts connections, `request` handles one request, `redact` removes the auto-auth token from responses,
+//! `cache` stores responses for use during an outage, and `recheck` evicts those that are no longer authorised.
 
 mod listener;
 
@@ -26,7 +26,7 @@ use super::config::Block;
 use super::daemon::spawn;
 use super::state::State;
 
-/// How long an answer is kept for an outage, and the most that can be set.
+/// Default and maximum time for which a cached response may be served.
 const MAX_STALE: Duration = Duration::from_secs(300);
 const MAX_STALE_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -38,16 +38,16 @@ pub(super) struct Settings {
     pub(super) max_stale: Option<Duration>,
 }
 
-/// Which requests get the agent's token.
+/// Which requests are sent with the auto-auth token.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lending {
     Never,
-    /// Those without one of their own.
+    /// Requests without a token of their own.
     IfNone,
     Always,
 }
 
-/// What requests are answered with.
+/// State shared by the request handlers.
 struct Proxy {
     state: Arc<State>,
     client: Client,
@@ -58,7 +58,7 @@ impl Settings {
     pub(super) fn read(top: &mut Block) -> Result<Self, Error> {
         let has_cache = top.has("cache");
         let (mut cache, mut proxy) = (top.block("cache")?, top.block("api_proxy")?);
-        // `cache` is the older place of this setting.
+        // Older configurations have this setting in `cache`.
         let lending = proxy.text("use_auto_auth_token")?.or(cache.text("use_auto_auth_token")?);
         let lending = match lending.map(|text| text.to_lowercase()).as_deref() {
             None | Some("false" | "0") => Lending::Never,
@@ -80,7 +80,7 @@ impl Settings {
     }
 }
 
-/// Listens. The paths of the sockets are added to `made`.
+/// Starts the listeners. Unix socket paths are added to `created`.
 pub(super) fn start(
     runtime: &Handle,
     state: &Arc<State>,
@@ -91,7 +91,7 @@ pub(super) fn start(
     if settings.listeners.is_empty() {
         return Ok(());
     }
-    // The agent's certificate can log in, so it is lent only where the token is.
+    // The agent's client certificate can log in, so it is presented only if the auto-auth token is shared too.
     let client = if settings.lending == Lending::Never { client.anonymous()? } else { client.plain() };
     if state.cache.is_some() {
         let client = client.plain();

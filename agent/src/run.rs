@@ -1,6 +1,7 @@
 //! Starts a program with secrets in its environment or in files.
 //!
-//! Reading order: `mapping` (which secrets), `values` (reads them), `files`, `changes` (notices new versions), `supervisor`.
+//! `mapping` selects the secrets, `values` reads them, `files` holds them in memory, `changes` watches for new
+//! versions, and `supervisor` manages the child process.
 
 mod changes;
 mod files;
@@ -20,7 +21,7 @@ use rustix::process::Signal;
 pub use self::mapping::{Mapping, without_overridden};
 use self::values::Values;
 
-/// The token may open more than the mapped secrets, so the program does not inherit it.
+/// Variables that the program does not inherit, because the token may give access to more than the mapped secrets.
 pub(crate) const TOKEN_VARIABLES: [&str; 3] = ["KEYWARD_TOKEN", "BAO_TOKEN", "VAULT_TOKEN"];
 
 /// The program, and how it is supervised.

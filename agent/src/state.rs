@@ -1,4 +1,4 @@
-//! What the parts of the agent share: the token, the cache, and news for each other.
+//! State shared by the agent's components: the token, the cache and notification channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -13,14 +13,14 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::describe::{self, Explain};
 use super::proxy::Cache;
 
-/// Changes that wait for the templates. Beyond this, everything is read again.
+/// Maximum pending changes for the templates. Beyond this, everything is reread.
 const CHANGES_MAX: usize = 1024;
 
 pub(super) struct State {
     token: Mutex<Option<Arc<Token>>>,
     logged_in: Condvar,
     pub(super) cache: Option<Mutex<Cache>>,
-    /// What `/agent/v1/status` says about each destination.
+    /// The status of each destination, for `/agent/v1/status`.
     pub(super) files: Mutex<BTreeMap<String, FileStatus>>,
     changes: Mutex<BTreeSet<Change>>,
     wake_templates: SyncSender<()>,
@@ -39,7 +39,7 @@ pub(super) struct FileStatus {
     pub(super) error: Option<String>,
 }
 
-/// The receiving ends, one for each part.
+/// The receiving ends of the channels, one per component.
 pub(super) struct Inboxes {
     pub(super) doubts: Receiver<()>,
     pub(super) changes: Receiver<()>,
@@ -51,11 +51,11 @@ pub(super) struct Token {
     pub(super) secret: Secret<String>,
     /// A client that sends it.
     pub(super) client: Client,
-    /// Whether its uses are limited, so that none is spent on looking around.
+    /// Whether the token has a use limit, in which case no use is spent on background requests.
     pub(super) is_counted: bool,
 }
 
-/// Steps of the start. Each is reported once.
+/// Startup steps. Each is reported once.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
     SinksWritten,
@@ -63,7 +63,7 @@ pub(super) enum Progress {
     CommandsRun,
 }
 
-/// What may be different on the server.
+/// A possible change on the server.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Change {
     All,
@@ -71,7 +71,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// Whether a read of this API path may give something else now. It errs towards yes.
+    /// Returns whether the change may affect a read of this API path. False positives are possible.
     pub(super) fn concerns(&self, read: &str) -> bool {
         let Self::Secret { mount, path } = self else { return true };
         let rest = read.strip_prefix(mount.as_str()).filter(|rest| rest.starts_with('/'));
@@ -81,7 +81,7 @@ impl Change {
 }
 
 impl State {
-    /// `max_stale` is that of the cache, if there is one.
+    /// Creates the state. `max_stale` is `None` if there is no cache.
     pub(super) fn new(max_stale: Option<Duration>, explain: Explain) -> (Arc<Self>, Inboxes) {
         let ((wake_token, doubts), (wake_templates, changes)) = (sync_channel(1), sync_channel(1));
         let (progress, reports) = unbounded_channel();
@@ -99,13 +99,13 @@ impl State {
         (Arc::new(state), Inboxes { doubts, changes, progress: reports })
     }
 
-    /// The token, as soon as there is one within `patience`.
+    /// Waits up to `timeout` for a token.
     pub(super) fn token_within(&self, patience: Duration) -> Option<Arc<Token>> {
         let waited = self.logged_in.wait_timeout_while(lock(&self.token), patience, |token| token.is_none());
         waited.unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
-    /// The token, as soon as there is one.
+    /// Waits for a token.
     pub(super) fn token(&self) -> Arc<Token> {
         loop {
             if let Some(token) = self.token_within(Duration::from_secs(3600)) {
@@ -114,7 +114,7 @@ impl State {
         }
     }
 
-    /// Whether `token` is given up within `patience`.
+    /// Waits up to `timeout` for `token` to be replaced or cleared, and returns whether it was.
     pub(super) fn is_replaced_within(&self, token: &Arc<Token>, patience: Duration) -> bool {
         let is_current = |current: &mut Option<Arc<Token>>| current.as_ref().is_some_and(|it| Arc::ptr_eq(it, token));
         let waited = self.logged_in.wait_timeout_while(lock(&self.token), patience, is_current);
@@ -126,12 +126,12 @@ impl State {
         self.logged_in.notify_all();
     }
 
-    /// Has the token checked: the server refused something.
+    /// Requests a check of the token, after the server rejected a request.
     pub(super) fn doubt_token(&self) {
         self.wake_token.try_send(()).ok();
     }
 
-    /// Has the templates read again what is concerned.
+    /// Notifies the templates to reread the affected secrets.
     pub(super) fn changed(&self, change: Change) {
         let mut changes = lock(&self.changes);
         let change = if changes.len() < CHANGES_MAX { change } else { Change::All };
@@ -143,23 +143,23 @@ impl State {
         std::mem::take(&mut lock(&self.changes))
     }
 
-    /// Does something with the cache, if there is one.
+    /// Runs `work` on the cache, if there is one.
     pub(super) fn with_cache<T>(&self, work: impl FnOnce(&mut Cache) -> T) -> Option<T> {
         self.cache.as_ref().map(|cache| work(&mut lock(cache)))
     }
 
-    /// An error as one line of the log.
+    /// Formats an error as one log line.
     pub(super) fn cause(&self, error: &Error) -> String {
         describe::cause(self.explain, error)
     }
 
-    /// An error ends the agent.
+    /// Reports a startup step. An error stops the agent.
     pub(super) fn report(&self, step: Result<Progress, Error>) {
         self.progress.send(step).ok();
     }
 }
 
-/// A panic ends the process, so no lock is seen poisoned.
+/// Locks a mutex, ignoring poisoning: a panic ends the process.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,6 +1,8 @@
-//! Keeps files current: renders each template whole, writes what changed, then runs the commands.
+//! Keeps rendered files up to date: renders each template in full, writes the files that changed, then runs the
+//! commands.
 //!
-//! Reading order: `settings`, `secrets` (what templates read), `render` with `functions` and `values`, `command`.
+//! `settings` parses the configuration, `secrets` fetches and caches secrets, `render` (with `functions` and `values`)
+//! produces the output, and `command` runs the commands.
 
 mod settings;
 
@@ -33,10 +35,10 @@ use super::state::{Progress, State, lock};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 /// Changes within this time of the first one are rendered together.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// How often a command that fails is run for one change.
+/// Maximum attempts of a failing command per change.
 const COMMAND_TRIES_MAX: u32 = 5;
 
-/// Renders the templates whenever `changes` or the clock says so.
+/// Renders the templates on each notification from `changes` and whenever a refresh is due.
 pub(super) fn keep(state: &State, templates: &Templates, changes: &Receiver<()>) {
     let secrets = Arc::new(Mutex::new(Secrets::new(state.token(), templates.interval, state.explain)));
     let (mut backoff, mut retry_at) = (BACKOFF, Duration::ZERO);
@@ -52,7 +54,7 @@ pub(super) fn keep(state: &State, templates: &Templates, changes: &Receiver<()>)
             state.doubt_token();
         }
         if let Some(failure) = failures.first() {
-            // A change of some other secret is no retry.
+            // A round triggered by a change to another secret does not count as a retry.
             if now() >= retry_at {
                 if templates.retries_max.is_some_and(|max| backoff.failures >= max) {
                     return state.report(Err(Error::Local(failure.clone())));
@@ -78,7 +80,7 @@ pub(super) fn keep(state: &State, templates: &Templates, changes: &Receiver<()>)
     }
 }
 
-/// Brings one file up to date. After an error it is as it was.
+/// Updates one file. On error the file is left unchanged.
 fn update<'a>(
     state: &State,
     template: &'a Template,
@@ -113,7 +115,7 @@ fn update<'a>(
     Ok(())
 }
 
-/// Commands that have to run. One that several templates name runs once.
+/// Commands waiting to run. A command shared by several templates runs once.
 struct Pending<'a>(Vec<Waiting<'a>>);
 
 struct Waiting<'a> {
@@ -129,7 +131,7 @@ impl<'a> Pending<'a> {
         self.0.push(Waiting { command, backoff, due: Duration::ZERO });
     }
 
-    /// Runs those that are due, and gives the last failure.
+    /// Runs the commands that are due and returns the last failure.
     fn run(&mut self) -> Result<(), Error> {
         let mut outcome = Ok(());
         self.0.retain_mut(|waiting| {

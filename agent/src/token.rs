@@ -1,4 +1,4 @@
-//! Keeps a token alive: renews it, and logs in again before it ends or when it is revoked.
+//! Maintains the auto-auth token: renews it, and logs in again before it expires or when it is revoked.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use super::state::{Change, Progress, State, Token};
 
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// How often the server is asked whether the token is revoked, if nothing suggests it.
+/// Interval of routine checks for revocation.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
-/// The least time between two requests about the token.
+/// Minimum interval between requests about the token.
 const ASK_AFTER_MIN: Duration = Duration::from_millis(250);
-/// A token that is revoked sooner than this counts as a failed log-in.
+/// A token that is revoked sooner than this counts as a failed login.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
 
 /// The block `auto_auth`.
@@ -74,7 +74,7 @@ fn sink(mut block: Block) -> Result<Destination, Error> {
     Ok(Destination { path: config.required("path")?.into(), access, creates_folders: false })
 }
 
-/// Logs in, again and again. `doubts` says that the token may be revoked.
+/// Runs the login and renewal loop. A message on `token_checks` means that the token may be revoked.
 pub(super) fn keep(state: &State, mut auth: AutoAuth, client: &Client, doubts: &Receiver<()>) {
     let (mut has_reported, mut ends) = (false, Duration::MAX);
     loop {
@@ -176,7 +176,7 @@ impl Observer for Holder<'_> {
 }
 
 impl Holder<'_> {
-    /// Whether all sinks have the token now.
+    /// Writes the token to the sinks. Returns whether all writes succeeded.
     fn write_sinks(&mut self) -> bool {
         let mut is_done = true;
         for sink in &self.auth.sinks {

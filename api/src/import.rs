@@ -1,7 +1,7 @@
-//! What `keyward migrate open` and `sys/import` say to each other.
+//! Wire types between `keyward migrate open` and `sys/import`.
 //!
-//! The command opens a snapshot of Vault or OpenBao and sends what is in it as [`Item`]s. The server compares each with what came
-//! before from the same source and with what is here now, and answers with an [`Outcome`].
+//! The command decrypts a Vault or OpenBao snapshot and sends its contents as [`Item`]s. The server compares each item
+//! with earlier imports from the same source and with its current state, and responds with an [`Outcome`].
 
 pub mod content;
 
@@ -11,135 +11,135 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::Hidden;
 
-/// Most items of one request.
+/// Maximum items per request.
 pub const ITEMS_MAX: usize = 256;
 
-/// What the server keeps of a source: a cluster of Vault or OpenBao.
+/// The server's record of a source: a Vault or OpenBao cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Source {
     /// The Raft index of the last snapshot; 0 for file storage.
     pub index: u64,
-    /// Mounts that stand at another path here, with a slash at the end of both.
+    /// Remapped mounts, from source path to target path. Both end in a slash.
     pub mounts: BTreeMap<String, String>,
-    /// Policies that have another name here.
+    /// Renamed policies, from source name to target name.
     pub policies: BTreeMap<String, String>,
 }
 
-/// `GET sys/import/<source>`.
+/// Response of `GET sys/import/<source>`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Known {
-    /// `None` before its first snapshot.
+    /// `None` before the first import from this source.
     pub source: Option<Source>,
-    /// The paths of all secrets engines and log-in methods that somebody enabled here.
+    /// Paths of all secrets engines and auth methods that users enabled on this server.
     pub mounts: Vec<String>,
-    /// The names of all ACL policies here.
+    /// Names of all ACL policies on this server.
     pub policies: BTreeSet<String>,
 }
 
-/// `POST sys/import/<source>`.
+/// Request body of `POST sys/import/<source>`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Begin {
-    /// What to keep.
+    /// The source record to store.
     pub source: Source,
     /// The key that signs the long form of the source's tokens.
     pub token_key: Option<Hidden>,
 }
 
-/// `POST sys/import/<source>/items`. `C` is one of the types of [`content`], as JSON.
+/// Request body of `POST sys/import/<source>/items`. `C` is one of the types of [`content`], as JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Batch<C> {
-    /// The UUID that the mount of the items has at the source. Without one, their names are whole paths below `sys/`,
-    /// `identity/` or `auth/token/`.
+    /// Source UUID of the items' mount. If `None`, item names are full paths below `sys/`, `identity/` or
+    /// `auth/token/`.
     pub mount: Option<String>,
-    /// The same mount as it is sent: a dry run takes it for one that is not here yet.
+    /// The mount's definition, which a dry run uses if the mount does not exist yet.
     pub planned: Option<content::Mount>,
-    /// Only say what would happen.
+    /// Whether to report the outcomes without changing anything.
     pub dry_run: bool,
-    /// In the order in which they take effect.
+    /// The items, in the order in which they are applied.
     pub items: Vec<Item<C>>,
 }
 
-/// One thing of the source.
+/// One object from the source.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Item<C> {
-    /// Its path, which stays the same from snapshot to snapshot.
+    /// The item's path, which is stable across snapshots.
     pub name: String,
-    /// `None`: the source no longer has it.
+    /// `None` if the source no longer has the item.
     pub content: Option<C>,
-    /// Of a KV 2 secret: values by version, as JSON text. A value that is here already may be left out.
+    /// For a KV 2 secret, the values by version, as JSON text. Values that the server already has may be omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub values: Vec<(u64, Hidden)>,
     /// Whether another item with more of its values follows.
     #[serde(default)]
     pub more: bool,
-    /// Whether it replaces what was made or changed here.
+    /// Whether to overwrite an object that was created or changed locally.
     #[serde(default)]
     pub overwrite: bool,
 }
 
-/// What became of an item.
+/// The result of importing one item.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Done {
-    /// In one word.
+    /// The outcome.
     pub outcome: Outcome,
-    /// Why it was refused, or what is different here.
+    /// Why the item was rejected, or how it differs on this server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// Whether it was refused, and an earlier snapshot brought it.
+    /// Whether the item was rejected although it was imported from an earlier snapshot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outdated: bool,
 }
 
 impl Done {
-    /// Of something that is not outdated.
+    /// Creates a result that is not outdated.
     pub fn new(outcome: Outcome, note: Option<String>) -> Self {
         Self { outcome, note, outdated: false }
     }
 }
 
-/// See [`Done`].
+/// The outcome of importing one item.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was not here.
+    /// It did not exist on this server.
     New,
     /// It changed at the source.
     Updated,
     /// The source no longer has it.
     Removed,
-    /// Nothing is to do.
+    /// It is unchanged.
     Same,
-    /// It was changed or removed here, and not at the source.
+    /// It was changed or removed locally, and not at the source.
     Kept,
-    /// It was changed or removed on both sides, and stays as it is here.
+    /// It was changed or removed on both sides; the local state is retained.
     Conflict,
-    /// Something that did not come from this source has its name.
+    /// Its name is used by an object that was not imported from this source.
     Taken,
-    /// It cannot be kept here.
+    /// The server cannot store it.
     Refused,
 }
 
-/// `POST sys/import/<source>/names`: which items came before.
+/// Request body of `POST sys/import/<source>/names`, which lists previously imported items.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NamesAsked {
     /// As in [`Batch`].
     pub mount: Option<String>,
-    /// The `next` of the page before.
+    /// The `next` cursor of the previous page.
     pub after: Option<String>,
 }
 
-/// One page of them, in no order that means anything.
+/// One page of item names, in unspecified order.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Names {
     /// As in [`Item`].
     pub names: Vec<String>,
-    /// The path and the engine that their mount has here; `None` for fixed places, and where it is gone.
+    /// Local path and engine of the items' mount. `None` for fixed paths, or if the mount no longer exists.
     pub mount: Option<(String, String)>,
-    /// Where the next page begins; `None` after the last.
+    /// Cursor of the next page; `None` on the last page.
     pub next: Option<String>,
 }
 

@@ -11,7 +11,7 @@ use crate::read::Reader;
 use crate::send::Sender;
 use crate::{Error, Report, rules, unsupported};
 
-/// The choices of the user; the flags of `keyward migrate open`.
+/// Import options; the flags of `keyward migrate open`.
 #[derive(Debug, Default)]
 pub struct Options {
     /// Mounts to put at another path, each as `SOURCE=TARGET`.
@@ -45,7 +45,7 @@ pub struct Import<'a> {
     options: &'a Options,
     sender: Sender<'a>,
     names: Names,
-    /// Both passes judge expiry by this time.
+    /// The time against which both passes check expiry.
     now: Timestamp,
     plan: Plan,
 }
@@ -103,21 +103,21 @@ impl<'a> Import<'a> {
     }
 }
 
-/// What somebody must have said that they want.
+/// Rejects risky imports that the user has not confirmed with a flag.
 fn check(snapshot: &Snapshot, known: &Known, options: &Options) -> Result<(), Error> {
     let last = known.source.as_ref().map_or(0, |source| source.index);
     if let Some(index) = snapshot.about().raft_index.filter(|index| *index < last && !options.older) {
         return Err(Error::Blocked(format!(
-            "a later snapshot of this Vault was opened here (Raft index {last}; this one has {index}); nothing was changed\n\
-             this one would take back what came with that, and bring back tokens that were revoked since\n\
+            "a later snapshot of this Vault was already imported (Raft index {last}; this one has {index}); nothing was changed\n\
+             this one would undo that import and restore tokens that were revoked since\n\
              if that is what you want: -older"
         )));
     }
     let enforced = snapshot.mfa_enforcements().map(|found| Ok(found?.name)).collect::<Result<Vec<_>, Error>>()?;
     if !enforced.is_empty() && !options.without_mfa {
         return Err(Error::Blocked(format!(
-            "log-ins of this Vault need a second factor ({}), and Keyward has none; nothing was changed\n\
-             to let these people in without one: -without-mfa",
+            "logins to this Vault need a second factor ({}), and Keyward has none; nothing was changed\n\
+             to allow these logins without one: -without-mfa",
             Report::some_of(&enforced)
         )));
     }

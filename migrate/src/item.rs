@@ -1,10 +1,10 @@
-//! One thing of a snapshot, on its way to the server.
+//! Items read from a snapshot, to be sent to the server.
 
 use keyward_api::import::Hidden;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// What things are counted as, in the order of the table.
+/// The category that an item is counted under, in the order of the report's table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Sort {
     Mount,
@@ -27,7 +27,7 @@ pub(super) enum Sort {
 }
 
 impl Sort {
-    /// Its name for programs, and for people.
+    /// Returns the machine-readable and the human-readable name.
     pub(super) fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Mount => ("mounts", "mounts and methods"),
@@ -50,7 +50,7 @@ impl Sort {
         }
     }
 
-    /// Of an item by its name, and the engine of its mount unless it stands at a fixed place.
+    /// Classifies an item by its name and its mount's engine. `engine` is `None` for fixed paths.
     pub(super) fn of(engine: Option<&str>, name: &str) -> Self {
         let fixed = [
             ("sys/policies/acl/", Self::Policy),
@@ -76,54 +76,54 @@ impl Sort {
     }
 }
 
-/// See the module.
+/// One object from a snapshot.
 pub(super) struct ImportItem {
-    /// The name of its item.
+    /// The item name sent to the server.
     pub(super) name: String,
-    /// What people know it by, where that is not its path.
+    /// Display name, if it differs from the path.
     pub(super) label: Option<String>,
     pub(super) state: State,
 }
 
-/// What is to become of it.
+/// How an item is handled.
 pub(super) enum State {
     /// It is sent.
     Comes {
         content: Value,
-        /// Of a KV 2 secret, the current one first.
+        /// For a KV 2 secret, the values, current version first.
         values: Vec<(u64, Hidden)>,
-        /// What is different here.
+        /// How the item differs in Keyward.
         note: Option<String>,
     },
-    /// It is not sent, for this reason; what came of it earlier is left alone.
+    /// It is not sent, for this reason. An earlier import of it is left unchanged.
     Stays(String),
-    /// The old server made it for itself, as this one does: it counts as gone.
+    /// It is built in, at the source and in Keyward. Treated as removed.
     BuiltIn,
-    /// Its time is over: it counts as gone.
+    /// It has expired. Treated as removed.
     Ended,
-    /// It cannot be read, so its name is not known.
+    /// It cannot be read, so its name is unknown.
     Unreadable(String),
-    /// It came earlier, and the snapshot does not have it.
+    /// It was imported earlier and is not in this snapshot.
     Gone,
 }
 
 impl ImportItem {
-    /// One that is sent.
+    /// Creates an item to be sent.
     pub(super) fn new(name: String, content: &impl Serialize) -> Self {
         Self::with(name, State::Comes { content: json!(content), values: Vec::new(), note: None })
     }
 
-    /// One in any state.
+    /// Creates an item in the given state.
     pub(super) fn with(name: String, state: State) -> Self {
         Self { name, label: None, state }
     }
 
-    /// The same, with what people know it by.
+    /// Sets the display name.
     pub(super) fn called(self, label: impl Into<String>) -> Self {
         Self { label: Some(label.into()), ..self }
     }
 
-    /// The same, with what is different here.
+    /// Sets the note on how the item differs in Keyward.
     pub(super) fn noting(mut self, said: Option<String>) -> Self {
         if let State::Comes { note, .. } = &mut self.state {
             *note = said;

@@ -1,10 +1,10 @@
 //! Imports a snapshot of Vault or OpenBao into a Keyward server (`keyward migrate open`).
 //!
-//! The snapshot is decrypted on the client, so its unseal keys never reach the server. It is read twice: [`Import::plan`] has
-//! the server report what would happen, and [`Import::apply`] makes it happen.
+//! The snapshot is decrypted on the client, so its unseal keys never reach the server. It is read twice:
+//! [`Import::plan`] does a dry run on the server, and [`Import::apply`] performs the import.
 //!
-//! Reading order: `import`, `names` (target names of mounts and policies), `item`, `read` (from the snapshot to items), `rules`
-//! and `unsupported` (what differs in Keyward), `send`, `pass` (the order of items), `report`.
+//! `read` turns the snapshot into items, `names` maps mount paths and policy names, `pass` orders the items and `send`
+//! sends them. `rules` and `unsupported` find what differs in Keyward, and `report` summarises the result.
 
 mod error;
 mod import;

@@ -1,4 +1,5 @@
-//! Which path a mount of the snapshot has here, and which name a policy. The server remembers both for later snapshots.
+//! Maps the snapshot's mount paths and policy names to those on the target server, which stores the mapping for later
+//! snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +11,12 @@ use super::Options;
 use super::report::Report;
 use crate::error::Error;
 
-/// Where the path of a mount stands within the paths of policies.
+/// Prefixes that can precede a mount path in a policy rule.
 const BEFORE_MOUNTS: [&str; 5] = ["", "sys/mounts/", "sys/internal/ui/mounts/", "sys/", "sys/leases/revoke-prefix/"];
 
-/// See the module.
+/// The mapping from source to target mount paths and policy names.
 pub(super) struct Names {
-    /// With a slash at the end of both, and `auth/` before log-in methods.
+    /// Both paths end in a slash. Auth methods are prefixed with `auth/`.
     mounts: BTreeMap<String, String>,
     policies: BTreeMap<String, String>,
     /// Paths of all mounts of the snapshot.
@@ -24,16 +25,16 @@ pub(super) struct Names {
     here: BTreeSet<String>,
 }
 
-/// Something of the snapshot whose place is in use here.
+/// A mount or policy whose path or name is already in use on the target.
 pub(super) enum Clash {
-    /// By its path there, and why.
+    /// The source path and the reason.
     Mount(String, String),
-    /// By its name there.
+    /// The source name.
     Policy(String),
 }
 
 impl Names {
-    /// What was chosen at earlier snapshots, and what the flags say.
+    /// Combines the mapping stored by earlier imports with the flags.
     ///
     /// # Errors
     /// A flag is malformed, or names no mount of the snapshot.
@@ -56,23 +57,23 @@ impl Names {
         Ok(names)
     }
 
-    /// What the server is to remember.
+    /// Returns the record for the server to store.
     pub(super) fn source(&self) -> Source {
         Source { index: 0, mounts: self.mounts.clone(), policies: self.policies.clone() }
     }
 
-    /// Mounts that stand elsewhere here: their path there, and here.
+    /// Returns the remapped mounts as source and target paths.
     pub(super) fn moved(&self) -> impl Iterator<Item = (&str, &str)> {
         let moved = self.mounts.iter().filter(|(from, to)| from != to && self.there.contains(from));
         moved.map(|(from, to)| (from.as_str(), to.as_str()))
     }
 
-    /// Policies that have another name here: their name there, and here.
+    /// Returns the renamed policies as source and target names.
     pub(super) fn renamed(&self) -> impl Iterator<Item = (&String, &String)> {
         self.policies.iter().filter(|(there, here)| there != here)
     }
 
-    /// A path, or a pattern of a policy, as it is here.
+    /// Maps a source path or policy pattern to the target.
     pub(super) fn path(&self, there: &str) -> String {
         let path = there.strip_prefix('/').unwrap_or(there);
         for before in ["sys/policies/acl/", "sys/policy/"] {
@@ -82,7 +83,7 @@ impl Names {
         }
         for (from, to) in self.moved() {
             let (bare, to_bare) = (from.trim_end_matches('/'), to.trim_end_matches('/'));
-            // `secret*` is about this mount only if no other begins so.
+            // `secret*` refers to this mount only if no other mount has that prefix.
             let is_alone = self.there.iter().all(|other| other == from || !other.starts_with(bare));
             for before in BEFORE_MOUNTS.iter().filter(|before| **before != "sys/" || from.starts_with("auth/")) {
                 if let Some(rest) = path.strip_prefix(before).and_then(|path| path.strip_prefix(bare))
@@ -95,20 +96,21 @@ impl Names {
         there.to_owned()
     }
 
-    /// The name that a policy has here.
+    /// Maps a source policy name to the target.
     pub(super) fn policy<'a>(&'a self, there: &'a str) -> &'a str {
         self.policies.get(there).map_or(there, String::as_str)
     }
 
-    /// Whether somebody said that the policy of this name here is to stand for the snapshot's.
+    /// Returns whether the user chose the target's existing policy of this name in place of the snapshot's.
     pub(super) fn shares_policy(&self, name: &str) -> bool {
         self.policies.get(name).is_some_and(|here| here == name && self.here.contains(name))
     }
 
-    /// Whether nothing clashes. Otherwise `ask_name` is asked for other names, which are to be tried again.
+    /// Returns true if there are no conflicts. Otherwise gets new names from `ask_name`, and the caller must check
+    /// again.
     ///
     /// # Errors
-    /// It gives none.
+    /// `ask_name` fails or returns an empty name.
     pub(super) fn settle<E: From<Error>>(
         &mut self,
         clashes: &[Clash],
@@ -152,10 +154,10 @@ impl Names {
             .into())
     }
 
-    /// Stops where names that grant nothing in the snapshot would grant something here.
+    /// Rejects policy names that grant nothing in the snapshot but would grant access on the target.
     ///
     /// # Errors
-    /// There are such names.
+    /// `foreign_policies` is not empty.
     pub(super) fn refuse_strangers(&self, strangers: &BTreeSet<String>) -> Result<(), Error> {
         let Some(first) = strangers.first() else { return Ok(()) };
         Err(Error::Blocked(printable(&format!(
@@ -212,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_follow_their_mounts() {
+    fn policy_patterns_are_remapped_with_their_mounts() {
         let there = ["secret/", "team/", "teams/", "auth/approle/", "policy/"].map(String::from).to_vec();
         let mut names = Names {
             mounts: BTreeMap::new(),

@@ -1,7 +1,7 @@
-//! The two passes over a snapshot, and the order of things in them.
+//! The two passes over a snapshot, and the order in which items are sent.
 //!
-//! Whatever restricts comes before whoever it restricts: policies and entities before roles and tokens. So a run that is cut off
-//! gives nobody more rights than the snapshot does.
+//! Restrictions are sent before their subjects: policies and entities before roles and tokens. An interrupted run
+//! therefore never grants more access than the snapshot does.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -15,11 +15,11 @@ use super::send::{Queue, Scope, Sender};
 use crate::Reporter;
 use crate::error::Error;
 
-/// What the first pass found.
+/// The result of the first pass.
 pub(super) struct Plan {
-    /// What would become of each thing that the snapshot has, by the UUID of its mount and its name. `None`: it is not sent.
+    /// The planned outcome of each item, by mount UUID and item name. `None` if the item is not sent.
     outcomes: Outcomes,
-    /// What came earlier and is gone there, in the order of its removal.
+    /// Previously imported items that the source no longer has, in removal order.
     gone: Vec<(Scope, Vec<String>)>,
 }
 
@@ -31,16 +31,16 @@ struct Pass<'a, 'b> {
     sender: &'a Sender<'b>,
     report: &'a mut Report,
     outcomes: &'a mut Outcomes,
-    /// Mounts in which something could not be read: what seems gone there may not be.
+    /// Mounts with unreadable entries, where an item that appears removed may still exist.
     incomplete: BTreeSet<Option<String>>,
     count: u64,
 }
 
 impl Plan {
-    /// Asks the server what would happen.
+    /// Does a dry run on the server.
     ///
     /// # Errors
-    /// The snapshot cannot be read; refused.
+    /// The snapshot cannot be read, or the server rejects a request.
     pub(super) fn make(
         reporter: &mut dyn Reporter,
         sender: &Sender<'_>,
@@ -57,7 +57,7 @@ impl Plan {
         };
         pass.all(reader)?;
         let mut fixed = sender.names(None)?.names;
-        // A mount that was being moved says nothing about what it has.
+        // The contents of a mount that was being moved are unknown.
         for mount in reader.snapshot.mounts().iter().chain(reader.snapshot.auth_mounts()).filter(|mount| mount.tainted)
         {
             fixed.retain(|name| name.strip_prefix("sys/mounts/") != Some(&mount.uuid));
@@ -68,7 +68,7 @@ impl Plan {
             let Some((path, engine)) = came.mount else { continue };
             let is_refused = pass.outcome(None, &format!("sys/mounts/{}", uuid.as_deref().unwrap_or_default()))
                 == Some(Outcome::Refused);
-            // A log-in that cannot be read is removed; a secret is not.
+            // Unreadable entries of an auth method are removed; unreadable secrets are not.
             let is_whole = !pass.incomplete.contains(&uuid) || path.starts_with("auth/");
             if !is_refused && is_whole {
                 gone.push((Scope { uuid, path, engine: Some(engine), planned: None }, came.names));
@@ -84,10 +84,11 @@ impl Plan {
         Ok((Self { outcomes, gone }, report))
     }
 
-    /// Makes it happen. What is gone makes room first; a token may have children that go on, and a policy may still deny.
+    /// Applies the plan. Removals run first to free their names, except for tokens, whose children may remain valid,
+    /// and policies, which may still deny access.
     ///
     /// # Errors
-    /// Refused as a whole.
+    /// The server rejects a whole request.
     pub(super) fn carry_out(
         mut self,
         reporter: &mut dyn Reporter,
@@ -107,7 +108,7 @@ impl Plan {
 impl Pass<'_, '_> {
     fn all(&mut self, reader: &Reader<'_>) -> Result<(), Error> {
         let (fixed, mounts) = (Scope::default(), reader.mounts()?);
-        // One that moves may make room for a new one.
+        // Existing mounts first: moving one may free its path for a new mount.
         let mut things: Vec<_> = mounts.iter().map(|mount| mount.item()).collect();
         things.sort_by_key(|thing| self.outcome(None, &thing.name) == Some(Outcome::New));
         self.some(&fixed, |sink| things.into_iter().try_for_each(sink))?;
@@ -144,7 +145,7 @@ impl Pass<'_, '_> {
         Ok(())
     }
 
-    /// Sends things without which others may have more rights than in the snapshot. If one is refused, those do not come.
+    /// Sends items that restrict access. If one is rejected, the import stops before the items that it would restrict.
     fn restrictions(
         &mut self,
         reader: &Reader<'_>,
@@ -165,7 +166,7 @@ impl Pass<'_, '_> {
         ))
     }
 
-    /// Sends what `read` gives.
+    /// Sends the items that `read` produces.
     fn some(&mut self, scope: &Scope, read: impl FnOnce(Sink<'_>) -> Result<(), Error>) -> Result<(), Error> {
         let mut queue = Queue::default();
         read(&mut |thing| {
@@ -212,10 +213,11 @@ impl Pass<'_, '_> {
     }
 }
 
-/// Mounts and policies whose names something else has here. Their holders must not get what is here by accident.
+/// Finds mounts and policies whose names are in use on the target. Imported identities must not gain access through
+/// them by accident.
 ///
 /// # Errors
-/// The snapshot cannot be read; refused.
+/// The snapshot cannot be read, or the server rejects a request.
 pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Clash>, Error> {
     let mut clashes = Vec::new();
     for mount in reader.mounts()? {
@@ -232,10 +234,11 @@ pub(super) fn clashes(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<Vec<Cl
     Ok(clashes)
 }
 
-/// Policies that somebody in the snapshot holds, that it does not have, and that exist here. After the first pass.
+/// Finds policies that the snapshot references but does not define, and that exist on the target. Call after the first
+/// pass.
 ///
 /// # Errors
-/// As [`clashes`].
+/// As [`name_conflicts`].
 pub(super) fn strangers(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTreeSet<String>, Error> {
     let (there, mut strangers) = (reader.policy_texts()?, BTreeSet::new());
     for name in reader.seen.borrow().policies.iter().filter(|name| !there.contains_key(*name)) {
@@ -246,7 +249,7 @@ pub(super) fn strangers(sender: &Sender<'_>, reader: &Reader<'_>) -> Result<BTre
     Ok(strangers)
 }
 
-/// Why the place of a thing is taken, if it is.
+/// Returns the server's explanation if the item's name is already in use.
 fn taken(sender: &Sender<'_>, thing: ImportItem) -> Result<Option<String>, Error> {
     let done = sender.send(&Scope::default(), &[thing])?.pop();
     Ok(done.filter(|done| done.outcome == Outcome::Taken).map(|done| done.note.unwrap_or_default()))

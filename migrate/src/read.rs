@@ -1,4 +1,4 @@
-//! From a snapshot to things, with the paths and names that they have here.
+//! Converts a snapshot to import items with their target paths and names.
 
 mod secrets;
 
@@ -20,44 +20,44 @@ use super::names::Names;
 use super::{Options, rules};
 use crate::error::Error;
 
-/// Takes each thing as it is read.
+/// Receives each item as it is read.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(ImportItem) -> Result<(), Error>;
 
-/// Combinations of policies that are remembered, to compare what they allow.
+/// Maximum number of policy combinations recorded for comparing their effect.
 const COMBINATIONS_MAX: usize = 4096;
-/// Log-in methods that Keyward has.
+/// The auth methods that Keyward supports.
 const METHODS: [&str; 6] = ["approle", "userpass", "jwt", "oidc", "kubernetes", "cert"];
-/// Policies that Vault makes for itself, beside `default`.
+/// Vault's built-in policies, other than `default`.
 const BUILT_IN: [&str; 4] = ["response-wrapping", "control-group", "default-ceiling", "root"];
 
-/// See the module.
+/// Reads import items from a snapshot.
 pub(super) struct Reader<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) names: &'a Names,
     pub(super) options: &'a Options,
-    /// What has ended by then does not come.
+    /// Items that have expired by this time are not imported.
     pub(super) now: Timestamp,
-    /// What was seen on the way.
+    /// Information collected while reading.
     pub(super) seen: RefCell<Seen>,
 }
 
-/// What only shows while things are read.
+/// Information that is available only after reading the items.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// Policies that somebody holds, by their names there.
+    /// Source names of the policies that are assigned to something.
     pub(super) policies: BTreeSet<String>,
-    /// Those that somebody holds together.
+    /// Sets of policies that are assigned together.
     pub(super) combinations: BTreeSet<Vec<String>>,
-    /// Token roles that give policies which they do not name.
+    /// Token roles that can grant policies which they do not list.
     pub(super) open_roles: BTreeSet<String>,
-    /// Entries in the cubbyholes of tokens that come.
+    /// Number of entries in the cubbyholes of imported tokens.
     pub(super) cubbyholes: u64,
 }
 
-/// A mount that comes.
+/// A mount to import.
 pub(super) struct Mounted<'a> {
     pub(super) there: &'a Mount,
-    /// Its path there, with `auth/` before a log-in method.
+    /// Its source path, prefixed with `auth/` for an auth method.
     pub(super) path: String,
     pub(super) content: content::Mount,
 }
@@ -67,7 +67,7 @@ impl<'a> Reader<'a> {
         Self { snapshot, names, options, now, seen: RefCell::default() }
     }
 
-    /// The engine that a mount has here, if it comes.
+    /// Returns a mount's engine in Keyward, or `None` if the mount is not imported.
     pub(super) fn engine(mount: &Mount, is_method: bool) -> Option<&str> {
         let engine = match mount.kv_version() {
             _ if is_method => METHODS.contains(&mount.kind.as_str()).then_some(mount.kind.as_str()),
@@ -78,10 +78,10 @@ impl<'a> Reader<'a> {
         engine.filter(|_| !mount.tainted)
     }
 
-    /// The mounts that come: secrets first, so that nobody logs in before they are here.
+    /// Returns the mounts to import. Secrets engines are first, so that secrets exist before any client can log in.
     ///
     /// # Errors
-    /// The settings of one cannot be read; two would stand at one path.
+    /// A mount's settings cannot be read, or two target paths overlap.
     pub(super) fn mounts(&self) -> Result<Vec<Mounted<'a>>, Error> {
         let engines = self.snapshot.mounts().iter().map(|mount| (mount, ""));
         let mut all: Vec<Mounted<'a>> = Vec::new();
@@ -140,18 +140,18 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// What is in a mount.
+    /// Reads the contents of a mount.
     ///
     /// # Errors
-    /// What `sink` refuses; something cannot be read without which others would have more rights.
+    /// `sink` fails, or an entry that restricts access cannot be read.
     pub(super) fn contents(&self, mount: &Mounted<'_>, sink: Sink<'_>) -> Result<(), Error> {
         if mount.path.starts_with("auth/") { self.method(mount.there, sink) } else { self.secrets(mount.there, sink) }
     }
 
-    /// The ACL policies that come, by their names there, with their texts here.
+    /// Returns the ACL policies to import, by source name, with their text rewritten for the target.
     ///
     /// # Errors
-    /// One cannot be read, or cannot follow its mounts.
+    /// A policy cannot be read, or its mount paths cannot be rewritten.
     pub(super) fn policy_texts(&self) -> Result<BTreeMap<String, content::Policy>, Error> {
         let mut texts = BTreeMap::new();
         for policy in self.snapshot.policies() {
@@ -174,10 +174,10 @@ impl<'a> Reader<'a> {
         Ok(texts)
     }
 
-    /// All policies, also those that stay.
+    /// Reads all policies, including those that are not imported.
     ///
     /// # Errors
-    /// As [`Reader::policy_texts`]; two would have one name.
+    /// As [`Reader::policy_texts`], or two policies would have the same name.
     pub(super) fn policies(&self, sink: Sink<'_>) -> Result<(), Error> {
         let (mut texts, mut taken) = (self.policy_texts()?, BTreeSet::new());
         for policy in self.snapshot.policies() {
@@ -203,10 +203,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// What else the server keeps for itself: password policies, and the lifetimes of the token store.
+    /// Reads the password policies and the TTLs of the token store.
     ///
     /// # Errors
-    /// What `sink` refuses; one cannot be read.
+    /// `sink` fails, or a policy cannot be read.
     pub(super) fn settings(&self, sink: Sink<'_>) -> Result<(), Error> {
         for policy in self.snapshot.password_policies() {
             let policy = policy?;
@@ -222,7 +222,7 @@ impl<'a> Reader<'a> {
         self.snapshot.auth_mounts().iter().find(|mount| mount.kind == "token")
     }
 
-    /// The names here of policies that somebody holds.
+    /// Records assigned policies and returns their target names.
     fn held(&self, there: &[String]) -> Vec<String> {
         let mut seen = self.seen.borrow_mut();
         seen.policies.extend(there.iter().cloned());
@@ -234,13 +234,14 @@ impl<'a> Reader<'a> {
 }
 
 impl Mounted<'_> {
-    /// The mount itself.
+    /// Returns the item for the mount itself.
     pub(super) fn item(&self) -> ImportItem {
         ImportItem::new(format!("sys/mounts/{}", self.there.uuid), &self.content).called(self.content.path.clone())
     }
 }
 
-/// What `make` makes of an item. One that cannot be read does not keep the others.
+/// Converts an entry with `make`. An unreadable entry becomes a [`State::Unreadable`] item, so that the others are
+/// still imported.
 fn or_unreadable<T>(
     item: Result<T, SnapshotError>,
     make: impl FnOnce(T) -> Result<ImportItem, Error>,

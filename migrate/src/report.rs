@@ -1,4 +1,4 @@
-//! What comes over and what does not, for people and for programs.
+//! The import report, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::item::{ImportItem, Sort, State};
 use super::send::Scope;
 
-/// Names that the table shows for one remark, and that are kept of it for programs.
+/// Maximum names per remark in the table, and in the JSON output.
 const SHOWN_MAX: usize = 5;
 const NAMED_MAX: usize = 10_000;
 
@@ -32,11 +32,11 @@ struct Row {
     versions: u64,
     stay: u64,
     ended: u64,
-    /// Names of those that the old server made for itself.
+    /// Names of the source's built-in items.
     built_in: Vec<String>,
 }
 
-/// What a remark is about, in the order in which they are shown.
+/// The category of a remark, in display order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Topic {
     Stays,
@@ -55,7 +55,7 @@ struct Named {
 }
 
 impl Topic {
-    /// Its name for programs, and its heading.
+    /// Returns the machine-readable name and the heading.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::Stays => ("stays", "Stays behind:"),
@@ -88,29 +88,29 @@ impl Named {
 }
 
 impl Report {
-    /// The first few of some names.
+    /// Formats the first few names.
     pub(super) fn some_of<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
         let mut named = Named::default();
         names.into_iter().for_each(|name| named.add(name));
         printable(&named.shown())
     }
 
-    /// An empty one for the second pass.
+    /// Returns a report for the second pass, with only the general remarks.
     pub fn again(&self) -> Self {
         Self { general: self.general.clone(), ..Self::default() }
     }
 
-    /// Notes something that has no place here.
+    /// Records something that Keyward does not support.
     pub(super) fn leave(&mut self, name: &str, why: String) {
         self.general.entry((Topic::Stays, why)).or_default().add(name);
     }
 
-    /// Notes something that comes and behaves otherwise.
+    /// Records something that is imported but behaves differently.
     pub(super) fn warn(&mut self, name: &str, how: String) {
         self.general.entry((Topic::Differs, how)).or_default().add(name);
     }
 
-    /// Counts a thing, with what the server said of it if it was sent.
+    /// Counts an item, with the server's result if it was sent.
     pub(super) fn add(&mut self, scope: &Scope, thing: &ImportItem, done: Option<&Done>) {
         let (sort, shown) = (Sort::of(scope.engine.as_deref(), &thing.name), || scope.shown(thing));
         let mut remark = |topic, text: &str| self.remarks.entry((topic, text.to_owned())).or_default().add(&shown());
@@ -131,7 +131,7 @@ impl Report {
         };
         match outcome {
             Outcome::Same if is_gone => return,
-            // An application that moved early keeps its token alive here, while it runs out there.
+            // An application that migrated early renews its token on the target while it expires at the source.
             Outcome::Conflict if is_gone && sort == Sort::Token => {
                 outcome = Outcome::Kept;
                 remark(Topic::Kept, "ended there, and was renewed or used here; revoke it if it was revoked there");
@@ -158,27 +158,28 @@ impl Report {
         *row.outcomes.entry(outcome).or_default() += 1;
     }
 
-    /// How many things were refused so far.
+    /// Returns the number of items rejected so far.
     pub(super) fn refused(&self) -> u64 {
         self.total(&[Outcome::Refused])
     }
 
-    /// Those, for people.
+    /// Formats the remarks about rejected items.
     pub(super) fn refusals(&self) -> String {
         remarks(self.remarks.iter().filter(|((topic, _), _)| matches!(topic, Topic::Refused | Topic::Outdated)))
     }
 
-    /// Whether anything comes or goes.
+    /// Returns whether any item is added, updated or removed.
     pub fn changes_anything(&self) -> bool {
         self.total(&[Outcome::New, Outcome::Updated, Outcome::Removed]) > 0
     }
 
-    /// Whether somebody has to decide something, or something did not come that `planned` had come.
+    /// Returns whether the user has to resolve something, or an item that `planned` expected to import was not
+    /// imported.
     pub fn needs_attention(&self, planned: &Self) -> bool {
         self.remarks.keys().any(|(topic, _)| *topic >= Topic::Outdated) || self.surprises(planned).next().is_some()
     }
 
-    /// For people, before anything happens.
+    /// Formats the plan as a table.
     pub fn table(&self) -> String {
         let mut text = format!("{:22}{:>6}   comes over\n", "", "there");
         for (sort, row) in self.rows.iter().filter(|(_, row)| row.there > 0 || !row.outcomes.is_empty()) {
@@ -190,7 +191,7 @@ impl Report {
         text + &remarks(all) + if is_cut { "\n-format=json has all names.\n\n" } else { "\n" }
     }
 
-    /// For people, afterwards.
+    /// Formats the summary shown after the import.
     pub fn conclusion(&self, planned: &Self, took: Duration) -> String {
         let surprises = remarks(self.surprises(planned));
         let end = match (self.needs_attention(planned), self.changes_anything()) {
@@ -204,7 +205,7 @@ impl Report {
         format!("{surprises}{gap}done in {:.1} s; {end}\n", took.as_secs_f64())
     }
 
-    /// For programs.
+    /// Returns the report as JSON.
     pub fn document(&self, snapshot: &Snapshot, dry_run: bool) -> Value {
         let about = snapshot.about();
         let counts: Map<_, _> =
@@ -231,7 +232,7 @@ impl Report {
         self.rows.values().flat_map(|row| outcomes.iter().map(|outcome| row.count(*outcome))).sum()
     }
 
-    /// What the first pass did not say, or said of fewer.
+    /// Returns the problems that the first pass did not report, or reported for fewer items.
     fn surprises<'a>(&'a self, planned: &'a Self) -> impl Iterator<Item = (&'a (Topic, String), &'a Named)> {
         self.remarks.iter().filter(|(key, named)| {
             matches!(key.0, Topic::Refused | Topic::Outdated | Topic::Conflict)
@@ -290,7 +291,7 @@ impl Row {
     }
 }
 
-/// Remarks under their headings.
+/// Formats remarks under their headings.
 fn remarks<'a>(all: impl IntoIterator<Item = (&'a (Topic, String), &'a Named)>) -> String {
     let (mut text, mut heading) = (String::new(), None);
     for ((topic, remark), named) in all {

@@ -1,4 +1,4 @@
-//! The texts of policies follow their mounts, and what they decide otherwise here is named.
+//! Rewrites policies for remapped mounts, and reports where they decide differently in Keyward.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::read::Reader;
 use super::report::Report;
 use crate::error::Error;
 
-/// What the `default` that a Vault begins with is about.
+/// Path prefixes in Vault's stock `default` policy.
 const STOCK: [&str; 14] = [
     "auth/token/lookup-self",
     "auth/token/renew-self",
@@ -32,7 +32,7 @@ const STOCK: [&str; 14] = [
     "identity/oidc/provider/",
 ];
 
-/// What it has had in every release.
+/// Paths that the stock `default` policy has in every release.
 const ALWAYS: [&str; 6] = [
     "auth/token/lookup-self",
     "auth/token/renew-self",
@@ -42,7 +42,7 @@ const ALWAYS: [&str; 6] = [
     "sys/wrapping/unwrap",
 ];
 
-/// Whether no operator added rules to a `default` or removed some, so that Keyward's own does the same.
+/// Returns whether a `default` policy has no rules added or removed, so that Keyward's own is equivalent.
 pub(super) fn is_stock(text: &str) -> bool {
     let is_stock = |rule: &Rule| {
         let is_own = rule.path.contains("{{identity.entity.");
@@ -56,12 +56,12 @@ pub(super) fn is_stock(text: &str) -> bool {
     keyward_policy::parse(text).is_ok_and(|policy| policy.rules.iter().all(is_stock) && has_all(&policy.rules))
 }
 
-/// The text of a policy with the paths that mounts have here. Comments and layout stay.
+/// Rewrites a policy's paths for the target mounts, preserving comments and layout.
 ///
 /// # Errors
-/// A path is written in a way that cannot be replaced, so the policy would be about another mount.
+/// A path is written in a form that cannot be replaced, so the policy would apply to another mount.
 pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Error> {
-    // The server takes all rights from the holders of one that does not parse.
+    // The server denies everything to holders of a policy that does not parse.
     let Ok(mut policy) = keyward_policy::parse(text) else { return Ok(text.to_owned()) };
     let moved: BTreeMap<_, _> = policy.rules.iter().map(|rule| (rule.path.clone(), names.path(&rule.path))).collect();
     let parts = text.split('"').map(|part| moved.get(part).map_or(part, String::as_str));
@@ -78,7 +78,7 @@ pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Er
     ))))
 }
 
-/// Names what policies and token roles allow or refuse here and not there.
+/// Reports where policies and token roles allow or deny differently than at the source.
 ///
 /// # Errors
 /// A policy cannot be read.
@@ -158,8 +158,8 @@ pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -
     Ok(())
 }
 
-/// Folders whose listing is decided otherwise, and whether it is allowed here. Of rules with wildcards, Vault takes the best for
-/// the folder's name without its slash first, and Keyward the best for the name with it.
+/// Returns the folders where Vault and Keyward disagree on listing, and whether Keyward allows it. Among wildcard
+/// rules, Vault first takes the best match for the folder name without its slash, and Keyward the best match with it.
 fn other_lists(policies: &[Arc<Policy>]) -> BTreeSet<(String, bool)> {
     let acl = compiled(policies);
     let names =
@@ -173,7 +173,7 @@ fn other_lists(policies: &[Arc<Policy>]) -> BTreeSet<(String, bool)> {
     names.filter(|name| !name.is_empty()).filter_map(differs).collect()
 }
 
-/// Whether a rule is about anything in a mount, to allow or to deny.
+/// Returns whether a rule matches anything in a mount, whether it allows or denies.
 fn reaches(rule: &Rule, mount: &str) -> bool {
     let rules = vec![Rule { capabilities: Capabilities::READ, expires: None, ..rule.clone() }];
     compiled(&[Arc::new(Policy { rules, ..Policy::default() })]).has_access_under(mount)
@@ -183,7 +183,7 @@ fn compiled(policies: &[Arc<Policy>]) -> Acl {
     Acl::new(policies, Timestamp(0), &Subject::default())
 }
 
-/// A path as it is for some caller.
+/// Replaces the templates in a path with a placeholder name.
 fn without_templates(path: &str) -> String {
     let mut parts = path.split("{{");
     let first = parts.next().unwrap_or_default().to_owned();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_vault_decides_otherwise_are_found() {
+    fn finds_list_decisions_that_differ_from_vault() {
         for (rules, expected) in [
             (&[("secret/metadata/+", "list"), ("secret/metadata/*", "read")][..], &[("secret/metadata/+/", false)][..]),
             (&[("secret/metadata/app/*", "list"), ("secret/*", "read")], &[("secret/metadata/app/", true)]),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_default_with_rules_of_an_operator_is_not_stock() {
+    fn modified_default_policy_is_not_stock() {
         assert!(is_stock(keyward_policy::DEFAULT_POLICY));
         assert!(!is_stock(&policy(&[("auth/token/lookup-self", "read")])));
         for rule in

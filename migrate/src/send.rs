@@ -1,4 +1,4 @@
-//! Things go to the server in batches.
+//! Sends items to the server in batches.
 
 use std::cell::Cell;
 
@@ -13,37 +13,37 @@ use serde_json::{Value, json};
 use super::item::{ImportItem, State};
 use crate::error::Error;
 
-/// Things of one request. WHY so few: other requests of the server's thread wait while it is parsed.
+/// Maximum items per request. It is small because parsing blocks other requests on the same server thread.
 const BATCH_THINGS_MAX: usize = 32;
-/// Bytes of values in one request, unless one value has more.
+/// Maximum bytes of values per request, unless a single value is larger.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// See the module.
+/// The client for the `sys/import` endpoints.
 pub(super) struct Sender<'a> {
-    /// `None` while the server is not initialised: everything is new to it.
+    /// `None` while the server is not initialised, in which case every item is new.
     client: Option<Client>,
     /// `sys/import/<source>`.
     path: String,
-    /// The paths of `-replace`, each with whether it has named anything.
+    /// The `-replace` paths, each with whether it has matched an item.
     replace: Vec<(&'a str, Cell<bool>)>,
-    /// Whether the server only says what would happen.
+    /// Whether the server only reports what would happen.
     pub(super) dry_run: bool,
 }
 
-/// Where things stand.
+/// The mount that a group of items belongs to.
 #[derive(Clone, Default)]
 pub(super) struct Scope {
-    /// The UUID of their mount there; `None` for fixed places.
+    /// Source UUID of the mount; `None` for fixed paths.
     pub(super) uuid: Option<String>,
-    /// The path of that mount here, or nothing.
+    /// Target path of the mount; empty for fixed paths.
     pub(super) path: String,
     /// Its engine.
     pub(super) engine: Option<String>,
-    /// The mount, as long as it is only planned.
+    /// The mount's definition, while it is only planned.
     pub(super) planned: Option<content::Mount>,
 }
 
-/// Things that wait to be sent together.
+/// Items waiting to be sent as one batch.
 #[derive(Default)]
 pub(super) struct Queue {
     things: Vec<ImportItem>,
@@ -51,14 +51,14 @@ pub(super) struct Queue {
 }
 
 impl Scope {
-    /// What people know a thing by.
+    /// Returns an item's display name.
     pub(super) fn shown(&self, thing: &ImportItem) -> String {
         thing.label.clone().unwrap_or_else(|| format!("{}{}", self.path, thing.name))
     }
 }
 
 impl Queue {
-    /// Adds a thing. Gives those before it if there is no room for it beside them.
+    /// Adds an item. If it does not fit in the batch, returns the previously queued items.
     pub(super) fn push(&mut self, thing: ImportItem) -> Vec<ImportItem> {
         let bytes = match &thing.state {
             State::Comes { content, values, .. } => size(values) + content.as_str().map_or(0, str::len),
@@ -71,15 +71,17 @@ impl Queue {
         due
     }
 
-    /// All that wait.
+    /// Takes all queued items.
     pub(super) fn take(&mut self) -> Vec<ImportItem> {
         std::mem::take(self).things
     }
 }
 
 impl<'a> Sender<'a> {
+    /// Creates a sender in dry-run mode.
+    ///
     /// # Errors
-    /// The snapshot does not say of which cluster it is.
+    /// The snapshot has no cluster ID.
     pub(super) fn new(client: Option<Client>, snapshot: &Snapshot, replace: &'a [String]) -> Result<Self, Error> {
         let system = snapshot.mounts().iter().filter(|mount| mount.kind == "system").map(|mount| &mount.uuid);
         let source = [&snapshot.about().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
@@ -88,15 +90,15 @@ impl<'a> Sender<'a> {
         Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), replace, dry_run: true })
     }
 
-    /// The server is initialised by now.
+    /// Sets the client once the server is initialised.
     pub(super) fn connect(&mut self, client: Client) {
         self.client = Some(client);
     }
 
-    /// What the server knows of this source.
+    /// Fetches the server's state for this source.
     ///
     /// # Errors
-    /// Refused, or it is no Keyward that can take a snapshot.
+    /// The server rejects the request or does not support imports.
     pub(super) fn known(&self) -> Result<Known, Error> {
         let Some(client) = &self.client else { return Ok(Known::default()) };
         let address = &client.target().address.value;
@@ -115,10 +117,10 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// After the first pass.
+    /// Checks the `-replace` paths after the first pass.
     ///
     /// # Errors
-    /// A path of `-replace` has named nothing.
+    /// A path matched no item.
     pub(super) fn check_replace(&self) -> Result<(), Error> {
         let Some((path, _)) = self.replace.iter().find(|(_, named)| !named.get()) else { return Ok(()) };
         Err(Error::Invalid(format!(
@@ -126,19 +128,19 @@ impl<'a> Sender<'a> {
         )))
     }
 
-    /// From here on things change.
+    /// Leaves dry-run mode and starts the import.
     ///
     /// # Errors
-    /// Refused.
+    /// The server rejects the request.
     pub(super) fn begin(&mut self, begin: &Begin) -> Result<(), Error> {
         self.dry_run = false;
         self.post("", begin).map(drop)
     }
 
-    /// The names of what came earlier, with the path and engine of their mount.
+    /// Fetches the names of previously imported items, with their mount's path and engine.
     ///
     /// # Errors
-    /// Refused.
+    /// The server rejects a request.
     pub(super) fn names(&self, uuid: Option<&str>) -> Result<Names, Error> {
         let mut all = Names::default();
         while self.client.is_some() {
@@ -153,10 +155,11 @@ impl<'a> Sender<'a> {
         Ok(all)
     }
 
-    /// Whether the server has a policy of this name that did not come from this source. Its `default` counts once it is changed.
+    /// Returns whether the server has a policy of this name that was not imported from this source. `default` counts
+    /// only if modified.
     ///
     /// # Errors
-    /// Refused.
+    /// The server rejects the request.
     pub(super) fn has_own_policy(&self, name: &str) -> Result<bool, Error> {
         let content = json!(content::Policy::default());
         let name = format!("sys/policies/acl/{name}");
@@ -165,10 +168,11 @@ impl<'a> Sender<'a> {
         Ok(self.batch(&Scope::default(), vec![probe])?.iter().any(|done| done.outcome == Outcome::Taken))
     }
 
-    /// What became of each of the things, which come or are gone. A secret that is too large for one request is the only one.
+    /// Sends items to import or remove, and returns a result for each. A secret too large for one request must be the
+    /// only item.
     ///
     /// # Errors
-    /// Refused as a whole.
+    /// The server rejects the whole request.
     pub(super) fn send(&self, scope: &Scope, things: &[ImportItem]) -> Result<Vec<Done>, Error> {
         if let [thing @ ImportItem { state: State::Comes { values, .. }, .. }] = things
             && !self.dry_run
@@ -214,7 +218,7 @@ impl<'a> Sender<'a> {
         Item { name: thing.name.clone(), content, values: values.to_vec(), more: false, overwrite }
     }
 
-    /// A batch that is too much for the server's limits is sent in halves.
+    /// Sends one batch, splitting it in half if it exceeds the server's limits.
     fn batch(&self, scope: &Scope, items: Vec<Item<&Value>>) -> Result<Vec<Done>, Error> {
         let count = items.len();
         let all = |outcome, note: Option<String>| Ok(vec![Done::new(outcome, note); count]);

@@ -1,4 +1,4 @@
-//! What has no place in Keyward, with what to do about it.
+//! Reports what Keyward does not support, and what to do about it.
 
 use keyward_snapshot::Mount;
 
@@ -6,10 +6,10 @@ use super::read::Reader;
 use super::report::Report;
 use crate::error::Error;
 
-/// Adds all of it to the report.
+/// Adds all unsupported objects to the report.
 ///
 /// # Errors
-/// Something of it cannot be read.
+/// One of them cannot be read.
 pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Error> {
     let snapshot = reader.snapshot;
     for (mounts, room) in [(snapshot.mounts(), ""), (snapshot.auth_mounts(), "auth/")] {

@@ -25,7 +25,7 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "begins as UTF-16 and is not: save the file in UTF-8".into())
 }
 
-/// `text` without what comes along when it is copied: blanks, line ends, the byte-order mark of editors on Windows.
+/// Trims copy-and-paste artefacts: whitespace, zero-width spaces, NULs, and the byte-order mark of Windows editors.
 pub fn pasted(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}' | '\0'))
 }

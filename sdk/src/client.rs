@@ -1,4 +1,4 @@
-//! One HTTP conversation: a request with its token, and the answer or the reason why there is none.
+//! The HTTP client: sends authenticated requests and turns the results into responses or errors.
 
 mod address;
 mod dpop;
@@ -28,25 +28,25 @@ pub use self::header::header_value;
 use crate::error::{Error, ErrorDetails, Fault, Refusal, TokenSent, Unreachable};
 use crate::{Method, Options, Request, Response, Setting, Target, tls};
 
-/// Everything but what RFC 3986 calls unreserved, and the separator.
+/// Characters to percent-encode in a path: all except RFC 3986 unreserved characters and `/`.
 const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
-/// How long an answer that comes in pieces may take: the server ends it sooner.
+/// Timeout of a streamed response. The server closes the stream sooner.
 const STREAM_MAX: Duration = Duration::from_secs(3600);
 
-/// The field of the header that carries a grant's handle.
+/// The header that carries a grant handle.
 pub const GRANT_HEADER: &str = "keyward-grant";
 
 /// A client for one address.
 pub struct Client {
     http: reqwest::blocking::Client,
-    /// Fields of the header that every request has beside those of the target.
+    /// Headers sent with every request, in addition to the target's.
     extra: HeaderMap,
-    /// How often a write is sent again whose outcome the server does not know.
+    /// Maximum retries of a write whose outcome the server reports as unknown.
     again_max: usize,
-    /// The token's field in the header.
+    /// The token as a header value.
     token: Option<HeaderValue>,
-    /// The key that requests prove.
+    /// Signs DPoP proofs for requests.
     sender: Option<Arc<DpopSigner>>,
     target: Arc<Target>,
     options: Arc<Options>,
@@ -55,18 +55,18 @@ pub struct Client {
 }
 
 impl Client {
-    /// Prepares a client; nothing is sent yet.
+    /// Creates a client without sending a request.
     ///
     /// # Errors
-    /// An address that is no HTTP URL, a token that no header can carry, TLS files that cannot be used.
+    /// The address is not an HTTP URL, the token is not a valid header value, or the TLS files are unusable.
     pub fn new(target: Target) -> Result<Self, Error> {
         Self::with(target, Options::default())
     }
 
-    /// The same with what people add.
+    /// Creates a client with options.
     ///
     /// # Errors
-    /// As [`Client::new`], and options that cannot be used.
+    /// As [`Client::new`], or an option is invalid.
     pub fn with(target: Target, options: Options) -> Result<Self, Error> {
         let mut base = parse_address(&target.address)?;
         let mut headers = options.headers.clone();
@@ -124,7 +124,7 @@ impl Client {
         })
     }
 
-    /// The same client for what a command asks on its own account: it must read those answers, so none is wrapped.
+    /// Returns a clone without response wrapping, for requests whose responses the caller must read itself.
     pub fn plain(&self) -> Self {
         let (target, options) = (Arc::clone(&self.target), Arc::clone(&self.options));
         let (http, extra, base) = (self.http.clone(), self.extra.clone(), self.base.clone());
@@ -132,7 +132,7 @@ impl Client {
         Self { http, extra, again_max: self.again_max, token, sender, target, options, base, wrap_ttl: None }
     }
 
-    /// The same client for another node of the cluster: same token, same authorities.
+    /// Returns a client for another node of the cluster, with the same token and CAs.
     ///
     /// # Errors
     /// As [`Client::with`].
@@ -150,17 +150,17 @@ impl Client {
         Self::with(target, Options::clone(&self.options))
     }
 
-    /// The same client, whose requests prove this key.
+    /// Sets the signer for DPoP proofs.
     pub fn proving(mut self, sender: Option<Arc<DpopSigner>>) -> Self {
         self.sender = sender;
         self
     }
 
-    /// The same client for requests that use this grant. Each is sent once: a repetition would take another use, or say that
-    /// there was one.
+    /// Sends this grant with every request, and disables retries: a retry would consume another use or be reported as a
+    /// repeated use.
     ///
     /// # Errors
-    /// No header can carry the handle.
+    /// The handle is not a valid header value.
     pub fn using(mut self, handle: &Secret<String>) -> Result<Self, Error> {
         let mut value = header_value(handle.expose(), "the grant's handle")?;
         value.set_sensitive(true);
@@ -169,7 +169,7 @@ impl Client {
         Ok(self)
     }
 
-    /// The same client, whose requests have this field in their header.
+    /// Adds a header to every request.
     pub fn with_header(mut self, name: &'static str, value: &'static str) -> Self {
         self.extra.insert(name, HeaderValue::from_static(value));
         self
@@ -185,7 +185,7 @@ impl Client {
         &self.options
     }
 
-    /// The headers added by [`Client::using`] and [`Client::with_header`].
+    /// The headers added by [`Client::with_grant`] and [`Client::with_header`].
     pub fn added_headers(&self) -> &HeaderMap {
         &self.extra
     }
@@ -229,7 +229,7 @@ impl Client {
         self.write(Method::Post, path, body)
     }
 
-    /// A request that changes something; a 404 is a refusal here.
+    /// Sends a write request, treating 404 as an error.
     ///
     /// # Errors
     /// As [`Client::send`], and [`Error::Refused`] for a 404.
@@ -240,13 +240,15 @@ impl Client {
             .ok_or_else(|| Error::Refused(self.refusal(404, method, path, Vec::new(), None)))
     }
 
-    /// Sends a request. `None` means a 404 that says nothing; a 404 with data (a deleted version) is an [`Response`]. A write
-    /// goes with an id of its own, and again with the same one where the server does not know what became of it: a
-    /// server of ours does it once. Where it remembers too many to take another id, the write goes without.
+    /// Sends a request. Returns `None` for a 404 without a message; a 404 with data (a deleted version) is a
+    /// [`Response`].
+    ///
+    /// A write carries an idempotency key and is retried with the same key if the server reports an unknown outcome, so
+    /// Keyward applies it once. If the server cannot store another key, the write is sent without one.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] without an answer, [`Error::Refused`] for every other status from 300 up,
-    /// [`Error::Unexpected`] for a success that is not JSON, [`Error::Invalid`] for a path with `.` or `..` in it.
+    /// [`Error::Unreachable`] if there is no response, [`Error::Refused`] for any other status from 300 up,
+    /// [`Error::Unexpected`] for a success that is not JSON, [`Error::Invalid`] for a path with a `.` or `..` segment.
     pub fn send(
         &self,
         method: Method,
@@ -260,7 +262,7 @@ impl Client {
         retry::write(self.again_max, |id| self.try_send(method, path, query, body, id))
     }
 
-    /// Sends a request once, or a second time if the server refuses it for want of a nonce, which it gives by that.
+    /// Sends a request, and resends it once if the server rejects it with a new DPoP nonce.
     fn try_send(
         &self,
         method: Method,
@@ -292,7 +294,7 @@ impl Client {
         self.read(response, method, path)
     }
 
-    /// `GET /v1/<path>` for an answer that comes in pieces, and may take as long as it likes. `field` is one more of the header.
+    /// `GET /v1/<path>` for a long-lived streamed response. `extra_header` is added to the request.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -318,7 +320,7 @@ impl Client {
         }
     }
 
-    /// Sends a request, and gives the answer as it begins.
+    /// Sends a request and returns the response with its body unread.
     fn exchange(
         &self,
         method: Method,
@@ -363,7 +365,7 @@ impl Client {
         self.options.interceptor.as_ref().map_or(Ok(()), |interceptor| interceptor(self, request))
     }
 
-    /// Reads an answer to its end.
+    /// Reads a whole response.
     fn read(&self, response: HttpResponse, method: Method, path: &str) -> Result<Option<Response>, Error> {
         let status = response.status().as_u16();
         let said = |name: &str| response.headers().get(name).and_then(|text| text.to_str().ok()).map(str::to_owned);
@@ -393,7 +395,7 @@ impl Client {
         }
     }
 
-    /// The token in its field, or with a proof of the sender's key.
+    /// Returns the authentication headers: the token, with a DPoP proof if there is a signer.
     fn credentials(&self, method: &str, url: &Url) -> Result<HeaderMap, Error> {
         match (&self.sender, &self.target.token) {
             (Some(sender), Some(token)) => sender.prove(method, url.as_str(), token.expose()),
@@ -401,7 +403,7 @@ impl Client {
         }
     }
 
-    /// The refusal of a path, as an error to hand on.
+    /// Builds the error for a rejected request.
     fn refusal(
         &self,
         status: u16,
@@ -457,7 +459,7 @@ pub fn encode_path(path: &str) -> String {
 
 fn unreachable_at(address: String, origin: String, fault: Fault, options: &Options) -> Error {
     let proxy = options.proxy.clone().map(|Setting { value, origin }| {
-        // A proxy's address may hold a password.
+        // A proxy URL may contain a password.
         let host = value.parse().map(|url: Url| authority_of(&url)).unwrap_or_default();
         Setting { value: host, origin }
     });
@@ -488,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_encoded_once_and_never_climb() {
+    fn paths_are_encoded_once_and_traversal_is_rejected() {
         let client = client("http://127.0.0.1:1/base/");
         for (path, query, url) in [
             ("secret/data/a b", &[][..], "http://127.0.0.1:1/base/v1/secret/data/a%20b"),

@@ -9,7 +9,7 @@ use reqwest::header::HeaderMap;
 use crate::tls::{Identity, Trust};
 use crate::{Authority, Client, Error, Request};
 
-/// A setting, with the name of where it came from so that an error can say it.
+/// A setting and its origin, for error messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The setting itself.
@@ -18,36 +18,36 @@ pub struct Setting {
     pub origin: String,
 }
 
-/// Where to, and as whom.
+/// The server to connect to, and the credentials to use.
 pub struct Target {
     /// The server's address and where it came from.
     pub address: Setting,
     /// Which certificates to accept.
     pub trust: Trust,
-    /// Our own certificate.
+    /// The client certificate.
     pub identity: Option<Identity>,
     /// The token, if any.
     pub token: Option<Secret<String>>,
     /// The namespace of an OpenBao or Vault; Keyward has none.
     pub namespace: Option<String>,
-    /// Asks for the answer to be wrapped for that long, as Vault writes durations.
+    /// Requests response wrapping with this TTL, in Vault's duration syntax.
     pub wrap_ttl: Option<String>,
-    /// How long one request may take.
+    /// Timeout of one request.
     pub timeout: Duration,
 }
 
-/// What people add to that for the commands they run. Requests of our own go without.
+/// Optional settings for user-run commands. Internal requests use the defaults.
 #[derive(Clone, Default)]
 pub struct Options {
     /// Additional headers for every request.
     pub headers: HeaderMap,
     /// The proxy that every request goes through.
     pub proxy: Option<Setting>,
-    /// The name to ask for and to expect in the server's certificate, instead of the address's.
+    /// The name to use for SNI and certificate verification, instead of the address's host.
     pub server_name: Option<Setting>,
     /// Where the token came from, if not from the command itself.
     pub token_origin: Option<String>,
-    /// What an error says when the server's certificate is not believed.
+    /// Details for the error message if the server's certificate is not trusted.
     pub authority: Authority,
     /// Called before each request is sent.
     pub interceptor: Option<Interceptor>,

@@ -11,7 +11,7 @@ use crate::{Client, Error};
 
 /// The server sends a keep-alive every 15 seconds, so a connection that is silent this long is dead.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
-/// Lines that are read ahead.
+/// Maximum lines to read ahead.
 const LINES_MAX: usize = 1024;
 
 impl Client {
@@ -29,7 +29,7 @@ impl Client {
     }
 }
 
-/// The lines of a stream, without their ends, until it ends.
+/// Reads a stream line by line on a background thread.
 fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
     let (sender, receiver) = sync_channel(LINES_MAX);
     std::thread::spawn(move || {
@@ -39,7 +39,7 @@ fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
     receiver
 }
 
-/// One event as far as it was read.
+/// A server-sent event.
 #[derive(Default)]
 pub struct Event {
     /// The position in the stream, from which a later stream can resume.
@@ -48,7 +48,7 @@ pub struct Event {
     pub data: Option<Value>,
 }
 
-/// The events of a stream, until it ends or falls silent.
+/// Parses events until the stream closes or times out.
 fn events(stream: impl Read + Send + 'static) -> impl Iterator<Item = Event> {
     let lines = lines(stream);
     std::iter::from_fn(move || {

@@ -15,7 +15,7 @@ pub enum Engine {
     V2,
 }
 
-/// A secret's place.
+/// The location of a secret: its mount and its path in the mount.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SecretPath {
     /// The engine at the mount.
@@ -25,7 +25,7 @@ pub struct SecretPath {
 }
 
 impl SecretPath {
-    /// Whether this is the mount itself and no secret.
+    /// Returns whether this is the mount's root rather than a secret.
     pub fn is_mount(&self) -> bool {
         self.path.is_empty()
     }
@@ -48,20 +48,20 @@ impl SecretPath {
         }
     }
 
-    /// The path for somebody who may have written one of version 2's prefixes already; if not, it is below `prefix`.
+    /// Returns the path as written if it already has a version 2 prefix, and otherwise below `prefix`.
     pub fn as_written_or_below(&self, prefix: &str) -> String {
         let first = self.path.split('/').next().unwrap_or_default();
         let is_written = [prefix, "metadata", "subkeys"].contains(&first);
         if self.engine == Engine::V1 || is_written { self.plain() } else { self.below(prefix) }
     }
 
-    /// As people name it.
+    /// Returns the user-facing name, `mount/path`.
     pub fn name(&self) -> String {
         join(&[&self.mount, &self.path])
     }
 
-    /// What to say when there is nothing here, or not `which`: a version that was named. A `data/` typed by habit is the
-    /// usual cause.
+    /// Builds the not-found error for this secret, or for the version named by `which`. Adds a hint for the usual
+    /// cause, a redundant `data/`.
     pub fn absent(&self, which: Option<&str>) -> Error {
         let rest = self.path.strip_prefix("data/").or_else(|| self.path.strip_prefix("metadata/"));
         let hint = rest.filter(|_| self.engine == Engine::V2).map(|rest| {
@@ -71,7 +71,7 @@ impl SecretPath {
         Error::NotFound(format!("no value found at `{}`{which}", self.value()), hint)
     }
 
-    /// Refuses a mount without versions.
+    /// Requires a versioned mount.
     ///
     /// # Errors
     /// The engine is version 1.
@@ -86,10 +86,10 @@ impl SecretPath {
     }
 }
 
-/// Asks the server which mount `path` (or `mount`) is on. Needs no capability beyond some right to anything there.
+/// Looks up the mount of `path` (or `mount`). Any capability on any path in the mount is enough.
 ///
 /// # Errors
-/// Refused, or an answer that names no mount.
+/// The server rejects the request, or its response names no mount.
 pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<SecretPath, Error> {
     let path = trim(path);
     let asked = mount.map_or(path, trim);
@@ -97,7 +97,7 @@ pub fn locate(client: &Client, mount: Option<&str>, path: &str) -> Result<Secret
         return Err(Error::Invalid("name the secret as `mount/path`".into()));
     }
     let Some(answer) = client.plain().get(&format!("{MOUNT_LOOKUP}{asked}"), &[])? else {
-        // A server older than this question has version 1 everywhere.
+        // Servers that predate this endpoint have only version 1.
         let (mount, rest) = asked.split_once('/').unwrap_or((asked, ""));
         return Ok(place(Engine::V1, mount, if asked == path { rest } else { path }));
     };
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_habit_of_data_is_named() {
+    fn not_found_error_hints_at_redundant_data_prefix() {
         let Error::NotFound(message, Some(hint)) = place(Engine::V2, "secret", "data/app").absent(None) else {
             panic!()
         };

@@ -3,16 +3,16 @@
 use reqwest::Url;
 use serde_json::Value;
 
-/// What is done to a path.
+/// The method of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     /// Read.
     Get,
-    /// `GET …?list=true`, as every proxy lets it pass.
+    /// `GET …?list=true`, which unlike `LIST` passes through any proxy.
     List,
     /// Write.
     Put,
-    /// Write, where the API's documents say so.
+    /// Write, for endpoints documented with `POST`.
     Post,
     /// RFC 7396 merge patch.
     Patch,
@@ -21,7 +21,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// The word for errors: the HTTP method, or `LIST`.
+    /// Returns the name for error messages: the HTTP method, or `LIST`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Get => "GET",
@@ -33,7 +33,7 @@ impl Method {
         }
     }
 
-    /// The type of a body.
+    /// Returns the content type of the request body.
     pub const fn media(self) -> &'static str {
         match self {
             Self::Patch => "application/merge-patch+json",

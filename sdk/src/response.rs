@@ -6,7 +6,7 @@ use keyward_api::Envelope;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// An answer below 300, or one of the 404s that carry data.
+/// A response with a status below 300, or a 404 that carries data.
 pub struct Response {
     /// The HTTP status.
     pub status: u16,

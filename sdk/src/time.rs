@@ -9,25 +9,26 @@ use rustix::time::{ClockId, clock_gettime};
 /// Any delay has reached its maximum after this many failures.
 const DOUBLINGS_MAX: u32 = 64;
 
-/// The time since the machine started. Unlike `Instant`, it goes on while the machine is suspended, as tokens do.
+/// Returns the time since boot. Unlike `Instant`, it advances during suspend, as token TTLs do.
 pub fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
 /// Blocks the thread between two attempts.
-#[expect(clippy::disallowed_methods, reason = "a server does not say when it is done")]
+#[expect(clippy::disallowed_methods, reason = "polling and backoff have no event to wait for")]
 pub fn pause(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// Between three quarters of `time` and all of it, so that clients which started together do not ask together.
+/// Returns a random duration between 75% and 100% of `time`, so that clients which started together spread their
+/// requests.
 pub fn jitter(time: Duration, entropy: &dyn Entropy) -> Duration {
     let mut byte = [0];
     entropy.fill(&mut byte);
     time - time / 1024 * u32::from(byte[0])
 }
 
-/// Pauses that double.
+/// Exponential backoff with jitter.
 #[derive(Clone)]
 pub struct Backoff {
     delays: ExponentialBuilder,
@@ -44,7 +45,7 @@ impl Backoff {
         }
     }
 
-    /// Counts a failure, and gives the pause after it.
+    /// Counts a failure and returns the delay before the next attempt.
     pub fn fail(&mut self, entropy: &dyn Entropy) -> Duration {
         let pause = self.delays.build().nth(self.failures.min(DOUBLINGS_MAX) as usize).unwrap_or_default();
         self.failures = self.failures.saturating_add(1);
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_limit_and_differ() {
+    fn delays_double_up_to_the_limit_with_jitter() {
         let (entropy, second) = (SeededEntropy::new(1), Duration::from_secs(1));
         let mut backoff = Backoff::new(second, second * 8);
         let pauses: Vec<_> = (0..100).map(|_| backoff.fail(&entropy)).collect();

@@ -1,4 +1,4 @@
-//! Whom to believe: the client's TLS configuration, one for the commands and for the load generator.
+//! The client's TLS configuration, shared by the CLI and the load generator.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use crate::files::read_text;
 /// Which certificates to accept.
 #[derive(Clone, Debug)]
 pub enum Trust {
-    /// Those of the operating system.
+    /// Certificates trusted by the operating system.
     System,
-    /// Those signed by an authority in this PEM file, and no others.
+    /// Only certificates signed by a CA in this PEM file.
     File(String),
-    /// Those signed by an authority in this PEM file, or by one that this machine trusts.
+    /// Certificates signed by a CA in this PEM file or trusted by the operating system.
     FileOrSystem(String),
-    /// Those signed by an authority in the PEM files of this folder, and no others.
+    /// Only certificates signed by a CA in the PEM files of this directory.
     Folder(String),
-    /// These authorities, as PEM text.
+    /// Only certificates signed by a CA in this PEM text.
     Text(String),
-    /// Any: the connection is private from those who only listen, and open to whoever can answer in the server's place.
+    /// Any certificate. This protects against eavesdropping, but not against impersonation of the server.
     Anyone,
 }
 
@@ -41,10 +41,10 @@ pub struct Identity {
     pub key: String,
 }
 
-/// Makes the configuration.
+/// Builds the TLS configuration.
 ///
 /// # Errors
-/// A file that cannot be read or holds no PEM of its kind.
+/// A file cannot be read or lacks the expected PEM content.
 pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -80,12 +80,12 @@ pub fn configure(trust: &Trust, identity: Option<&Identity>) -> Result<ClientCon
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    // A folder of authorities may have files that are no text.
+    // A CA directory may contain binary files.
     let read = read_text(path).map(String::into_bytes).or_else(|_| fs::read(path));
     read.map_err(|error| Error::file(path, "cannot read the authority", &error))
 }
 
-/// All files of a folder, one after the other: what is no PEM is passed over when they are read.
+/// Concatenates all files in a directory. The PEM parser later skips other content.
 fn read_all(folder: &Path) -> Result<Vec<u8>, Error> {
     let unreadable = |error: io::Error| Error::file(folder, "cannot read the authorities in", &error);
     let mut paths = fs::read_dir(folder)

@@ -1,4 +1,4 @@
-//! A block of the configuration, from which settings are taken by their type. What is left over is named in a warning.
+//! A configuration block with typed accessors that consume its settings. Unread settings produce a warning.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -12,19 +12,19 @@ use keyward_sdk::Error;
 use keyward_wire::duration;
 
 pub(crate) struct Block {
-    /// The names of the blocks around it and its own, each with a dot behind it.
+    /// Dotted path of this block, with a trailing dot.
     prefix: String,
     entries: Vec<(String, Entry)>,
     warnings: Rc<RefCell<BTreeSet<String>>>,
 }
 
 impl Block {
-    /// The top of a configuration. The warnings are complete when all blocks are dropped.
+    /// Creates the top-level block. `warnings` is complete once all blocks are dropped.
     pub(super) fn top(entries: Vec<(String, Entry)>, warnings: &Rc<RefCell<BTreeSet<String>>>) -> Self {
         Self { prefix: String::new(), entries, warnings: Rc::clone(warnings) }
     }
 
-    /// An error about a setting. It never has the value, which may be a credential.
+    /// Builds an error about a setting. It never includes the value, which may be a credential.
     pub(crate) fn wrong(&self, name: &str, why: &str) -> Error {
         Error::Invalid(format!("the setting `{}{name}` {why}", self.prefix))
     }
@@ -33,7 +33,7 @@ impl Block {
         self.warnings.borrow_mut().insert(warning);
     }
 
-    /// Refuses settings that would protect something, unless they are off.
+    /// Rejects unsupported security settings, unless they are disabled.
     pub(crate) fn refuse(&mut self, names: &[&str], why: &str) -> Result<(), Error> {
         let is_off = |entry: &Entry| matches!(entry, Entry::Text(text) | Entry::Number(text) if ["", "false", "0"].contains(&text.as_str()));
         match names.iter().find(|name| !self.take(name).iter().all(is_off)) {
@@ -48,7 +48,7 @@ impl Block {
         taken.flat_map(|(_, entry)| if let Entry::List(entries) = entry { entries } else { vec![entry] }).collect()
     }
 
-    /// Each block of this name.
+    /// Takes all blocks with this name.
     pub(crate) fn blocks(&mut self, name: &str) -> Result<Vec<Self>, Error> {
         let taken = self.take(name);
         let block = |entry| match entry {
@@ -60,7 +60,7 @@ impl Block {
         taken.into_iter().map(block).collect()
     }
 
-    /// All blocks of this name as one; an empty one if there is none.
+    /// Takes all blocks with this name and merges them. The result is empty if there are none.
     pub(crate) fn block(&mut self, name: &str) -> Result<Self, Error> {
         let entries = self.blocks(name)?.iter_mut().flat_map(|block| std::mem::take(&mut block.entries)).collect();
         Ok(Self { prefix: format!("{}{name}.", self.prefix), entries, warnings: Rc::clone(&self.warnings) })
@@ -70,7 +70,7 @@ impl Block {
         self.entries.iter().any(|(key, _)| key.eq_ignore_ascii_case(name))
     }
 
-    /// The type of a block, which is its label or its setting `type`.
+    /// Takes the block's type, from its label or its `type` setting.
     pub(crate) fn kind(&mut self) -> Result<String, Error> {
         if let [(label, Entry::Block(_))] = self.entries.as_slice()
             && label != "config"
@@ -82,17 +82,17 @@ impl Block {
         Ok(self.required("type")?.to_lowercase())
     }
 
-    /// A text, or a list of them.
+    /// Takes a string or a list of strings.
     pub(crate) fn texts(&mut self, name: &str) -> Result<Vec<String>, Error> {
         let taken = self.take(name);
         let text = |entry| match entry {
             Entry::Text(text) | Entry::Number(text) => Ok(text),
-            _ => Err(self.wrong(name, "must be a text")),
+            _ => Err(self.wrong(name, "must be a string")),
         };
         taken.into_iter().map(text).collect()
     }
 
-    /// If several files have it, the last one counts.
+    /// Takes a string. If several files set it, the last one wins.
     pub(crate) fn text(&mut self, name: &str) -> Result<Option<String>, Error> {
         Ok(self.texts(name)?.pop().filter(|text| !text.is_empty()))
     }
@@ -114,15 +114,16 @@ impl Block {
         }
     }
 
-    /// Zero is as if it were not set.
+    /// Takes a duration. Zero means unset.
     pub(crate) fn duration(&mut self, name: &str) -> Result<Option<Duration>, Error> {
         let Some(text) = self.text(name)? else { return Ok(None) };
         let nanos = duration::parse(&text).ok().and_then(|nanos| u64::try_from(nanos).ok());
-        let nanos = nanos.ok_or_else(|| self.wrong(name, "must be a time like \"30s\" or \"5m\""))?;
+        let nanos = nanos.ok_or_else(|| self.wrong(name, "must be a duration like \"30s\" or \"5m\""))?;
         Ok(Some(Duration::from_nanos(nanos)).filter(|time| !time.is_zero()))
     }
 
-    /// A text is octal. A number is octal with a leading zero and decimal without, as JSON needs it.
+    /// Takes a file mode. Strings are octal. Numbers are octal with a leading zero and decimal without, as JSON
+    /// requires.
     pub(crate) fn mode(&mut self, name: &str) -> Result<Option<u32>, Error> {
         let mode = match self.take(name).pop() {
             None => return Ok(None),
@@ -130,7 +131,7 @@ impl Block {
             Some(Entry::Number(text) | Entry::Text(text)) => u32::from_str_radix(&text, 8).ok(),
             Some(_) => None,
         };
-        // `400` and `440` without the zero are 0620 and 0670, which nobody means.
+        // `400` and `440` without the leading zero are 0620 and 0670, which is certainly a mistake.
         let is_meant = |mode: &u32| {
             let is_sound = |bits: u32| bits & !(mode >> 6) == 0 && (bits == 0 || bits & 4 != 0);
             (0o400..=0o777).contains(mode) && is_sound(mode >> 3 & 7) && is_sound(mode & 7)
@@ -138,7 +139,7 @@ impl Block {
         mode.filter(is_meant).map(Some).ok_or_else(|| self.wrong(name, "must be a file mode like \"0640\""))
     }
 
-    /// The id of a user or group, given under one of `names` as a number or as a name in `table`.
+    /// Takes a user or group ID, set under one of `names` as a number or as a name in the file `table`.
     pub(crate) fn id(&mut self, names: &[&str], table: &str) -> Result<Option<u32>, Error> {
         let Some(name) = names.iter().find(|name| self.has(name)) else { return Ok(None) };
         let Some(text) = self.text(name)? else { return Ok(None) };

@@ -1,7 +1,7 @@
-//! Answers that are kept for an outage, each for the token that got it. No I/O; the time is an argument.
+//! Per-token response cache for use during an outage. Does no I/O; the time is passed in.
 //!
-//! Only tokens whose end and unlimited uses were seen in an answer have any. To look a strange token up would take one of
-//! its uses. Everything is in memory, and the allocator wipes what is dropped.
+//! Responses are cached only for tokens whose expiry and unlimited use count were seen in a response: looking up an
+//! unknown token would consume one of its uses. Everything is in memory, and the allocator zeroes what is dropped.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,17 +21,17 @@ const ANSWERS_MAX: usize = 4096;
 const BYTES_MAX: usize = 32 << 20;
 const TOKENS_MAX: usize = 256;
 const TARGET_BYTES_MAX: usize = 2048;
-/// The server rounds lifetimes to seconds.
+/// The server rounds TTLs to seconds.
 const ROUNDING: Duration = Duration::from_secs(1);
 
-/// The hash of a token, so that the time of a search says nothing about it.
+/// The hash of a token, so that lookup timing reveals nothing about the token.
 type TokenId = [u8; 32];
 
 pub(crate) struct Cache {
     max_stale: Duration,
     tokens: BTreeMap<TokenId, Known>,
     slots: BTreeMap<(TokenId, Key), Slot>,
-    /// The number of the last slot.
+    /// Serial number of the newest slot.
     serial: u64,
 }
 
@@ -44,28 +44,28 @@ struct Known {
 /// A request that may be cached.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
-    /// Below `/v1/`; that of a list ends in a slash.
+    /// Path below `/v1/`. List paths end in a slash.
     pub(super) path: String,
     query: String,
 }
 
 struct Slot {
     serial: u64,
-    /// When the request was sent whose answer this is.
+    /// When the request for this response was sent.
     asked: Duration,
     body: Option<Bytes>,
 }
 
-/// The slot of a request that is on its way. If the slot is forgotten meanwhile, the answer is not kept.
+/// A slot reserved for a request in flight. If the slot is invalidated in the meantime, the response is not cached.
 pub(super) struct Ticket {
     at: (TokenId, Key),
     serial: u64,
 }
 
 impl Key {
-    /// `None` unless it is a plain read of a secret.
+    /// Returns `None` unless the request is a plain read of a secret.
     pub(super) fn of(head: &Parts, path: &str, headers: &HeaderMap) -> Option<Self> {
-        // Grants, proofs, wrapping, namespaces, and whatever else changes what a request means.
+        // Grants, proofs, wrapping, namespaces, and any other header that changes the meaning of a request.
         let is_special = |name: &HeaderName| {
             let name = name.as_str();
             !["x-vault-token", "x-vault-request"].contains(&name)
@@ -78,7 +78,7 @@ impl Key {
         let query = head.uri.query().unwrap_or_default();
         let is_list = head.method == "LIST" || query.split('&').any(|pair| pair == "list=true" || pair == "list=1");
         let is_read = head.method == "GET" || head.method == "LIST";
-        // A read of a path with a slash at its end must not pass for a list.
+        // A read with a trailing slash must not be confused with a list.
         let is_short = path.len() + query.len() <= TARGET_BYTES_MAX
             && (is_list || !path.ends_with('/') || path.starts_with(MOUNT_LOOKUP));
         let path = if is_list { format!("{}/", path.trim_end_matches('/')) } else { path.to_owned() };
@@ -92,7 +92,7 @@ impl Cache {
         Self { max_stale, tokens: BTreeMap::new(), slots: BTreeMap::new(), serial: 0 }
     }
 
-    /// Notes what a log-in, a renewal or a look-up, sent at `asked`, says about a token.
+    /// Records a token's limits from a login, renewal or lookup that was sent at `sent_at`.
     pub(crate) fn admit(&mut self, token: &Secret<String>, limits: TokenLimits, asked: Duration) {
         let Some(seconds) = limits.ttl_s.filter(|_| limits.num_uses == Some(0)) else {
             return self.forget_token(token);
@@ -107,7 +107,7 @@ impl Cache {
         self.tokens.insert(id(token), Known { secret, ends, used: asked });
     }
 
-    /// Makes room for the answer to a request, if the token may have one.
+    /// Reserves a slot for the response, if the token is eligible for caching.
     pub(super) fn begin(&mut self, token: &Secret<String>, key: Key, now: Duration) -> Option<Ticket> {
         let at = (id(token), key);
         self.tokens.get_mut(&at.0)?.used = now;
@@ -130,7 +130,7 @@ impl Cache {
         }
     }
 
-    /// The answer and its age, if it may still be given.
+    /// Returns the cached response and its age, unless it or its token has expired.
     pub(super) fn get(&self, ticket: &Ticket, now: Duration) -> Option<(Bytes, Duration)> {
         let (known, slot) = (self.tokens.get(&ticket.at.0)?, self.slots.get(&ticket.at)?);
         let age = now.saturating_sub(slot.asked);
@@ -141,7 +141,7 @@ impl Cache {
         self.slots.remove(&ticket.at);
     }
 
-    /// Drops the answers that a change concerns, of all tokens.
+    /// Drops the responses that a change affects, for all tokens.
     pub(crate) fn forget(&mut self, change: &Change) {
         self.slots.retain(|(_, key), _| !change.concerns(&key.path));
     }
@@ -160,7 +160,7 @@ impl Cache {
         self.tokens.remove(&id(token));
     }
 
-    /// Drops what is too old, and gives each token that has answers with their paths.
+    /// Drops expired entries. Returns each token that has cached responses, with their paths.
     pub(super) fn sweep(&mut self, now: Duration) -> Vec<(Secret<String>, Vec<String>)> {
         let Self { tokens, slots, max_stale, .. } = self;
         tokens.retain(|_, known| now < known.ends);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_ends_with_its_age_or_its_token() {
+    fn response_expires_with_max_stale_or_its_token() {
         for (about, last) in [
             (json!({ "lease_duration": 0, "num_uses": 0 }), 299),
             (json!({ "lease_duration": 60, "num_uses": 0 }), 58),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn strange_and_counted_tokens_have_no_answers() {
+    fn unknown_and_limited_use_tokens_are_not_cached() {
         for about in [json!({ "lease_duration": 60, "num_uses": 2 }), json!({ "lease_duration": 60 }), Value::Null] {
             let (mut cache, token) = cache_with(&about);
             assert!(cache.begin(&token, key("a/b"), at(0)).is_none(), "{about}");
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_a_revocation_overtook_is_not_kept() {
+    fn response_in_flight_during_revocation_is_not_cached() {
         let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
         let slow = cache.begin(&token, key("a/b"), at(0)).unwrap();
         cache.forget_answers(&token);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_make_room() {
+    fn evicts_oldest_entries() {
         let (mut cache, token) = cache_with(&json!({ "lease_duration": 0, "num_uses": 0 }));
         for n in 0..40 {
             let ticket = cache.begin(&token, key(&format!("a/{n}")), at(n)).unwrap();

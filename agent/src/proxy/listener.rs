@@ -1,4 +1,4 @@
-//! Sockets: Unix or TCP, with or without TLS.
+//! Proxy listeners: Unix or TCP, with or without TLS.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -25,15 +25,15 @@ use super::{Lending, Proxy};
 use crate::config::{Block, GROUPS, USERS};
 use crate::file::Access;
 
-/// Connections of one listener. Further ones wait.
+/// Maximum connections per listener. Further connections wait.
 const CONNECTIONS_MAX: usize = 256;
-/// How long a connection may be silent before a request.
+/// How long a connection may be idle before a request.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 const SOCKET_MODE: u32 = 0o600;
 
 pub(crate) struct Listener {
     address: Address,
-    /// The files of certificate and key.
+    /// The certificate and key files.
     tls: Option<(PathBuf, PathBuf)>,
     door: Door,
 }
@@ -52,7 +52,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Listener {
-    /// `None` for a listener that is not for requests.
+    /// Reads a `listener` block. Returns `None` if its role is not to serve API requests.
     pub(super) fn read(mut block: Block, lending: Lending) -> Result<Option<Self>, Error> {
         let kind = block.kind()?;
         if block.text("role")?.is_some_and(|role| role != "default") {
@@ -81,14 +81,14 @@ impl Listener {
         };
         let is_loopback = matches!(address, Address::Tcp(address) if address.ip().is_loopback());
         if kind == "tcp" && !is_loopback && lending != Lending::Never {
-            block.warn(format!("whoever reaches {text} over the network has the rights of the agent's token"));
+            block.warn(format!("any client that can reach {text} over the network has the permissions of the agent's token"));
         }
         let needs_header = block.flag("require_request_header")?.unwrap_or(false);
         let door = Door { needs_header, needs_local_host: is_loopback && tls.is_none() };
         Ok(Some(Self { address, tls, door }))
     }
 
-    /// Listens from now on. The path of a Unix socket is added to `made`.
+    /// Starts listening. The path of a Unix socket is added to `created`.
     pub(super) fn start(self, proxy: &Arc<Proxy>, made: &mut Vec<PathBuf>) -> Result<(), Error> {
         let tls = self.tls.as_ref().map(acceptor).transpose().map_err(Error::Local)?;
         let bound = match &self.address {
@@ -124,7 +124,7 @@ impl Listener {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 continue;
             };
-            // A renewed certificate counts at once, a half-written one not at all.
+            // Pick up a renewed certificate immediately; ignore a partly written one.
             tls = self.tls.as_ref().and_then(|files| acceptor(files).ok()).or(tls);
             let served = serve(stream, tls.clone(), Arc::clone(&proxy), self.door);
             tokio::spawn(async move {
@@ -146,7 +146,7 @@ async fn serve(mut stream: Box<dyn Stream>, tls: Option<TlsAcceptor>, proxy: Arc
     builder.serve_connection(TokioIo::new(stream), service).await.ok();
 }
 
-/// Resolves an address as Go writes it: without a host it means all interfaces. IPv4 is preferred, because clients look for
+/// Resolves an address in Go's syntax, where an empty host means all interfaces. Prefers IPv4, because clients look for
 /// `localhost` there.
 fn socket(text: &str) -> Result<SocketAddr, Error> {
     let invalid = |why: &str| Error::Invalid(format!("cannot listen on `{text}`: {why}"));
@@ -157,7 +157,7 @@ fn socket(text: &str) -> Result<SocketAddr, Error> {
     found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| invalid("the name has no address"))
 }
 
-/// Nobody can connect before the socket has its mode.
+/// Binds a Unix socket. Its mode and owner are set before it accepts connections.
 fn bind(path: &Path, access: Access, made: &mut Vec<PathBuf>) -> io::Result<UnixListener> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket());
     let is_dead = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;

@@ -1,6 +1,6 @@
-//! Asks the server whether the tokens in the cache may still read what it holds for them.
+//! Periodically checks that cached tokens may still read their cached responses.
 //!
-//! Without this, a token that was revoked and has not asked since would be answered in the next outage.
+//! Otherwise a revoked token that has sent no request since would be served from the cache in the next outage.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use keyward_sdk::{Client, Error};
 use crate::state::State;
 
 const RECHECK_EVERY: Duration = Duration::from_secs(5);
-/// Paths in one request.
+/// Maximum paths per request.
 const PATHS_MAX: usize = 64;
 
 pub(super) fn keep(state: &State, client: &Client) {
@@ -26,7 +26,7 @@ pub(super) fn keep(state: &State, client: &Client) {
                     if matches!(refusal.status, 502..=504) && !refusal.errors.concat().contains("sealed") => {}
                 Err(_) => {
                     state.with_cache(|cache| cache.forget_answers(&token));
-                    tracing::debug!("dropped the cached answers of a token that the server does not confirm");
+                    tracing::debug!("dropped the cached responses of a token that the server does not confirm");
                 }
             }
         }
@@ -44,7 +44,7 @@ fn recheck(state: &State, client: &Client, token: &Secret<String>, paths: &[Stri
         let lost: Vec<_> = paths.iter().copied().filter(|path| !capabilities.allows(path, needed_for(path))).collect();
         if !lost.is_empty() {
             state.with_cache(|cache| cache.forget_paths(token, |path| lost.contains(&path)));
-            tracing::debug!("dropped {} cached answers that their token may not read any more", lost.len());
+            tracing::debug!("dropped {} cached responses that their token may no longer read", lost.len());
         }
     }
     Ok(())

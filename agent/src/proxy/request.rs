@@ -1,4 +1,4 @@
-//! One request to the socket. It always goes to the server; the cache answers only if the server does not.
+//! Handles one proxied request. It is always forwarded; the cache is used only if the server is unavailable.
 
 use std::convert::Infallible;
 use std::io::{self, Read};
@@ -28,11 +28,11 @@ use super::{Lending, Proxy, redact};
 use crate::state::{Change, lock};
 
 const REQUEST_BYTES_MAX: usize = 8 << 20;
-/// How long the body of a request may take.
+/// Timeout for reading a request body.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long a request waits for the agent's log-in, and for the server if the cache could answer.
+/// How long a request waits for the agent's login, and for the server if a cached response exists.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Fields of the header that are about one connection, or that a server believes only of its own proxies.
+/// Hop-by-hop headers, and headers that a server trusts only from its own proxies.
 const NOT_PASSED: [&str; 13] = [
     "accept-encoding",
     "connection",
@@ -53,7 +53,7 @@ const UNCHECKED: &str = "the server's response may hold the agent's token, and i
 
 type Response = hyper::Response<UnsyncBoxBody<Bytes, io::Error>>;
 
-/// What a listener demands of requests.
+/// The checks that a listener applies to requests.
 #[derive(Clone, Copy)]
 pub(super) struct Door {
     pub(super) needs_header: bool,
@@ -80,7 +80,7 @@ impl Proxy {
         if self.lending != Lending::Never && is_from_browser(door, &head.headers) {
             return refusal(
                 403,
-                "the agent does not answer web pages: send no `Origin`, and name it by its IP address or as localhost",
+                "the agent rejects requests from web pages: send no `Origin`, and address it by IP or as localhost",
             );
         }
         let whole = percent_encoding::percent_decode_str(head.uri.path()).decode_utf8_lossy();
@@ -91,7 +91,7 @@ impl Proxy {
         let is_plain = !whole.split(['/', '\\']).any(|segment| segment == "." || segment == "..");
         let Some(path) = whole.strip_prefix("/v1/").or(whole.strip_prefix("/api/").and(Some(""))).filter(|_| is_plain)
         else {
-            return refusal(404, "the agent passes on only paths below /v1/ and /api/, without `.` and `..`");
+            return refusal(404, "the agent forwards only paths below /v1/ and /api/, without `.` and `..`");
         };
         let mut headers = passed(&head.headers);
         let has_token = text(&headers, "x-vault-token").is_some() || headers.contains_key("authorization");
@@ -128,9 +128,9 @@ struct Exchange<'a> {
     path: &'a str,
     token: Secret<String>,
     is_lent: bool,
-    /// The token is lent, and the server's response has it.
+    /// Whether the auto-auth token is used and the server's response contains it.
     shows_token: bool,
-    /// Its place in the cache, if it may have one.
+    /// The reserved cache slot, if the request is cacheable.
     ticket: Option<Ticket>,
     asked: Duration,
 }
@@ -139,7 +139,7 @@ impl Exchange<'_> {
     fn run(&self, headers: HeaderMap, body: Vec<u8>) -> Response {
         let state = &self.proxy.state;
         if self.is_revocation() {
-            // Also if the server never hears of it.
+            // Invalidate even if the request never reaches the server.
             state.with_cache(|cache| cache.forget_answers(&self.token));
         }
         let mut upstream = match self.proxy.client.forward(self.head, headers, body, self.stale().map(|_| PATIENCE)) {
@@ -157,7 +157,7 @@ impl Exchange<'_> {
         let mut start = Vec::new();
         let is_stream = text(&headers, "content-type").is_some_and(|kind| kind.starts_with("text/event-stream"));
         if !is_stream && upstream.by_ref().take(ANSWER_BYTES_MAX as u64 + 1).read_to_end(&mut start).is_err() {
-            return self.stale().unwrap_or_else(|| refusal(502, "the server's answer is incomplete"));
+            return self.stale().unwrap_or_else(|| refusal(502, "the server's response is incomplete"));
         }
         if is_stream || start.len() > ANSWER_BYTES_MAX {
             self.learn(status, &Value::Null, &[]);
@@ -190,7 +190,7 @@ impl Exchange<'_> {
             && ["auth/token/revoke", "sys/leases/revoke", "sys/revoke"].iter().any(|path| self.path.starts_with(path))
     }
 
-    /// The answer of the cache, if it has one.
+    /// Returns the cached response, if any.
     fn stale(&self) -> Option<Response> {
         let ticket = self.ticket.as_ref()?;
         let (body, age) = self.proxy.state.with_cache(|cache| cache.get(ticket, now()))??;
@@ -206,7 +206,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// Tells the cache what the server's answer says about tokens, rights and secrets.
+    /// Updates the cache with what the response shows about tokens, permissions and secrets.
     fn learn(&self, status: StatusCode, json: &Value, body: &[u8]) {
         let (state, path) = (&self.proxy.state, self.path);
         if self.is_lent && (status == 403 || self.is_revocation()) {
@@ -222,7 +222,7 @@ impl Exchange<'_> {
                 if status == 200 && is_static { cache.put(ticket, body, self.asked) } else { cache.remove(ticket) }
             }
             if status == 403 {
-                // The token may be revoked, or all its rights withdrawn.
+                // The token may have been revoked or lost all its permissions.
                 cache.forget_answers(&self.token);
             }
             if !status.is_success() {
@@ -235,7 +235,7 @@ impl Exchange<'_> {
             } else if path == "auth/token/lookup-self" {
                 cache.admit(&self.token, data.unwrap_or_default().limits(), self.asked);
             } else if self.is_revocation() {
-                // It may have had children.
+                // The revoked token may have had children.
                 cache.forget(&Change::All);
             } else if !self.head.method.is_safe() && self.head.method != "LIST" {
                 let mut segments = path.split('/').map(str::to_owned);
@@ -263,7 +263,7 @@ fn passed(headers: &HeaderMap) -> HeaderMap {
     passed.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// A body that is passed on piece by piece.
+/// Streams a body in chunks.
 fn stream(source: impl Read + Send + 'static) -> UnsyncBoxBody<Bytes, io::Error> {
     let pieces = futures_util::stream::try_unfold(source, |mut source| async move {
         let read = move || {

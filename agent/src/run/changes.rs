@@ -15,7 +15,7 @@ use super::mapping::Mapping;
 use super::supervisor::Event;
 use super::values::Values;
 
-/// How often the values are read without an event: other servers, and changes made directly in other stores, have none.
+/// Polling interval. Other servers, and changes made directly in external stores, produce no events.
 const POLL_EVERY: Duration = Duration::from_secs(60);
 /// The pause after a temporary failure.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
     loop {
         if let Ok(stream) = client.events(&[], None) {
             wait = RETRY_AFTER;
-            // A change before the stream began has no event in it.
+            // Changes made before the stream opened are not in it.
             wake.try_send(()).ok();
             for event in stream {
                 if event.change().is_some_and(concerns) {
@@ -66,7 +66,7 @@ fn listen(client: &Client, secrets: &BTreeSet<String>, wake: &SyncSender<()>) {
     }
 }
 
-/// Renews the token at half of its lifetime, until the server refuses. The next read reports a token that has ended.
+/// Renews the token at half its TTL until the server rejects the renewal. The next read reports an expired token.
 fn renew(client: &Client) {
     let backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER);
     let renewer = Renewer { after: RenewAfter::Half, jitter: false, backoff, stops_at_max_ttl: false };

@@ -1,7 +1,7 @@
-//! Secrets as anonymous files in memory. They are in no folder, and vanish with this process however it ends.
+//! Secrets as anonymous in-memory files. They have no directory entry and disappear however this process exits.
 //!
-//! The program opens them as `/proc/<pid>/fd/<n>` of this process. Unlike an inherited descriptor, that path also works in
-//! subprocesses, and the file behind it can be replaced atomically.
+//! The program opens them as `/proc/<pid>/fd/<n>` of this process. Unlike an inherited descriptor, that path also works
+//! in subprocesses, and the file behind it can be replaced atomically.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -18,7 +18,7 @@ use super::values::ByName;
 pub(super) struct Files(BTreeMap<String, OwnedFd>);
 
 impl Files {
-    /// Replaces the contents. A name keeps its path, and a reader sees the old or the new value whole.
+    /// Replaces the contents atomically per file. The path for each name stays the same.
     pub(super) fn set(&mut self, contents: &ByName) -> io::Result<()> {
         self.0.retain(|name, _| contents.contains_key(name));
         for (name, content) in contents {

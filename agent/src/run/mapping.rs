@@ -65,7 +65,7 @@ impl Mapping {
     }
 }
 
-/// Drops mappings whose variable a later one names, so that their secrets are not read.
+/// Drops mappings that a later mapping for the same variable overrides, so that their secrets are not read.
 pub fn without_overridden(mut mappings: Vec<Mapping>) -> Vec<Mapping> {
     let mut named = BTreeSet::new();
     mappings.reverse();
@@ -89,7 +89,7 @@ fn unquoted(value: &str) -> Result<&str, &'static str> {
         None => value.split_once(char::is_whitespace).unwrap_or((value, "")),
     };
     let ends = rest.is_empty() || rest.trim_start().starts_with('#');
-    if ends { Ok(value) } else { Err("put a name that has blanks in quotes") }
+    if ends { Ok(value) } else { Err("quote a name that contains spaces") }
 }
 
 #[cfg(test)]
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spellings_of_env_files_mean_the_same() {
+    fn accepts_env_file_syntax_variants() {
         for text in ["export A = s/a#k  # why\r\n", "# first\n\nA=\"s/a#k\"", " A='/s/a#k' # why"] {
             assert_eq!(Mapping::parse_file(text).unwrap(), [Mapping::parse("A=s/a#k").unwrap()], "{text}");
         }
@@ -110,7 +110,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_text_is_refused_or_names_a_secret(text in "(A\\*?=)?(file:|s/a|#k|\\?alias=|[ \"'#=*/\n]|\\PC){0,8}") {
+        fn any_input_is_rejected_or_names_a_secret(text in "(A\\*?=)?(file:|s/a|#k|\\?alias=|[ \"'#=*/\n]|\\PC){0,8}") {
             for mapping in Mapping::parse_file(&text).unwrap_or_default() {
                 assert!(mapping.secret.contains('/') && (mapping.key.is_none() || is_variable(&mapping.name)));
             }

@@ -1,4 +1,4 @@
-//! The program as a child process: it gets our signals, is restarted or signalled for new values, and its end is ours.
+//! Supervises the child process: forwards signals, restarts or signals it when values change, and exits when it does.
 
 use std::fs::File;
 use std::io;
@@ -18,9 +18,9 @@ use super::files::Files;
 use super::values::Values;
 use super::{Exit, Options, Reporter};
 
-/// Events that wait for the supervisor.
+/// Capacity of the supervisor's event queue.
 pub(super) const EVENTS_MAX: usize = 16;
-/// How often a stopping program is checked: the end of its subprocesses sends us no signal.
+/// Polling interval while the program stops: we get no signal when its subprocesses exit.
 const STOPPING_POLL: Duration = Duration::from_millis(20);
 /// Signals after which the program is not started again.
 const TERMINATING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
@@ -32,7 +32,7 @@ pub(super) enum Event {
     Read(Result<Values, Error>),
 }
 
-/// Turns signals into events from now on.
+/// Installs handlers that turn signals into events.
 pub(super) fn catch_signals(events: SyncSender<Event>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let caught = TERMINATING.into_iter().chain([Signal::HUP, Signal::USR1, Signal::USR2, Signal::CHILD]);
@@ -47,7 +47,7 @@ pub(super) fn catch_signals(events: SyncSender<Event>) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs the program until it ends by itself or by a signal to us.
+/// Runs the program until it exits, by itself or after we receive a terminating signal.
 pub(super) fn run(
     reporter: &mut dyn Reporter,
     options: &Options,
@@ -57,7 +57,7 @@ pub(super) fn run(
     let mut supervisor = Supervisor { reporter, options, values, files: Files::default(), warning: None };
     loop {
         let made = supervisor.files.set(&supervisor.values.files);
-        made.map_err(|error| Error::Local(format!("cannot make a file in memory: {error}")))?;
+        made.map_err(|error| Error::Local(format!("cannot create an in-memory file: {error}")))?;
         let mut program = match supervisor.start() {
             Ok(program) => program,
             Err(error) => return Ok(Exit::NotStarted(error)),
@@ -93,7 +93,7 @@ impl Supervisor<'_> {
         Ok(Program { child: command.envs(self.files.paths()).spawn()?, has_group })
     }
 
-    /// Handles events until the program has ended. `None` means that it was stopped for a restart.
+    /// Handles events until the program exits. Returns `None` if it was stopped for a restart.
     fn attend(&mut self, program: &mut Program, events: &Receiver<Event>) -> io::Result<Option<ExitStatus>> {
         let (mut stopping, mut terminating) = (None::<Instant>, false);
         loop {
@@ -128,7 +128,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Takes new values, and returns whether the program was asked to stop for them.
+    /// Applies new values. Returns whether the program was signalled to stop for a restart.
     fn update(&mut self, program: &mut Program, values: Values) -> io::Result<bool> {
         if self.warning.take().is_some() {
             self.reporter.report("the secrets can be read again");
@@ -167,20 +167,20 @@ struct Program {
 
 impl Program {
     fn signal(&mut self, signal: Signal) {
-        // The id of a process that was reaped may belong to another one.
+        // The PID of a reaped process may have been reused.
         if matches!(self.child.try_wait(), Ok(None)) {
             kill_process(Pid::from_child(&self.child), signal).ok();
         }
     }
 
-    /// Signals its subprocesses, too: a shell script does not pass signals on.
+    /// Signals the program and its subprocesses, since shell scripts do not forward signals.
     fn signal_all(&mut self, signal: Signal) {
         if !self.has_group || kill_process_group(Pid::from_child(&self.child), signal).is_err() {
             self.signal(signal);
         }
     }
 
-    /// Whether subprocesses outlive the program, which has ended.
+    /// Returns whether any subprocess is still running after the program exited.
     fn has_subprocesses(&self) -> bool {
         let group = Pid::from_child(&self.child);
         // As process 1 of a container we inherit them, and they stay in the group until they are reaped.

@@ -1,4 +1,4 @@
-//! The values that mappings stand for.
+//! Resolves mappings to values.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +12,10 @@ use zeroize::Zeroizing;
 
 use super::mapping::{Mapping, is_variable};
 
-/// The most that Linux takes for `NAME=value` and its terminator.
+/// Linux's limit for `NAME=value` and its terminator.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
-/// Variables that select code to run, beside `LD_…`. The writer of a secret must not set them through `*`.
+/// Variables that select code to run, in addition to `LD_…`. The author of a secret must not be able to set them
+/// through `*`.
 const RESERVED: [&str; 9] = [
     "PATH",
     "HOME",
@@ -30,7 +31,7 @@ const RESERVED: [&str; 9] = [
 /// Values by the name of their variable.
 pub(super) type ByName = BTreeMap<String, Zeroizing<String>>;
 
-/// Everything that the program gets.
+/// The variables and files passed to the program.
 #[derive(Default)]
 pub(super) struct Values {
     pub(super) variables: ByName,
@@ -87,7 +88,7 @@ fn secret(client: &Client, mapping: &Mapping) -> Result<SecretData, Error> {
     data.ok_or_else(|| place.absent(selector.map(|(name, value)| format!("{name} {value}")).as_deref()))
 }
 
-/// The values of `data` that the mapping names, by their variables.
+/// Returns the values of `data` that the mapping selects, keyed by variable name.
 fn select<'a>(mapping: &Mapping, data: &'a Map<String, Value>) -> Result<BTreeMap<String, &'a Value>, Error> {
     let Mapping { name, secret, .. } = mapping;
     if let Some(key) = &mapping.key {
@@ -101,7 +102,7 @@ fn select<'a>(mapping: &Mapping, data: &'a Map<String, Value>) -> Result<BTreeMa
     for (key, value) in data {
         let name = format!("{name}{}", key.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_"));
         let why = if !is_variable(&name) {
-            "which is no name of a variable: put a prefix before the `*`"
+            "which is not a valid variable name: put a prefix before the `*`"
         } else if name.starts_with("LD_") || RESERVED.contains(&name.as_str()) {
             "which decides what code runs: put a prefix before the `*`, or map the keys one by one"
         } else if selected.insert(name.clone(), value).is_some() {

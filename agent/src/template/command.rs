@@ -17,7 +17,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(PartialEq, Eq)]
 pub(super) struct Command {
-    /// One word is a line for the shell; several are a program and its arguments.
+    /// A single element is a shell command line; several are a program and its arguments.
     words: Vec<String>,
     timeout: Duration,
 }
@@ -32,9 +32,9 @@ impl Command {
         Ok(words.first().is_some_and(|word| !word.is_empty()).then_some(Self { words, timeout }))
     }
 
-    /// Runs it to its end. At the timeout it is killed, with its subprocesses.
+    /// Runs the command to completion. On timeout it is killed, with its subprocesses.
     pub(super) fn run(&self) -> Result<(), String> {
-        // Its arguments may be private.
+        // Report only the program name: the arguments may be sensitive.
         let name = self.words[0].split_whitespace().next().unwrap_or_default();
         let failed = |why: &dyn std::fmt::Display| format!("the command `{name}` failed: {why}");
         let (program, arguments) = match self.words.as_slice() {

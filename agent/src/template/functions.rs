@@ -1,4 +1,4 @@
-//! The functions of Vault's templates beside those of Go. No error of theirs holds an argument, which may be a secret.
+//! The functions that Vault's templates add to Go's. Their errors never include an argument, which may be a secret.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -16,12 +16,12 @@ use super::secrets::{Call, Secrets};
 use super::values::{Values, map, of_json};
 use crate::state::lock;
 
-/// The widest indentation.
+/// Maximum indentation width.
 const INDENT_MAX: usize = 1024;
-/// Functions that take any number of arguments.
+/// Argument count of variadic functions.
 const ANY: usize = usize::MAX;
 
-/// What the functions of one rendering share.
+/// State shared by the functions during one render.
 pub(super) struct Context {
     pub(super) secrets: Arc<Mutex<Secrets>>,
     pub(super) values: Mutex<Values>,
@@ -30,7 +30,7 @@ pub(super) struct Context {
 type Outcome = Result<Value, String>;
 type Function = fn(&Context, &[Value]) -> Outcome;
 
-/// Names, the number of arguments, and what is done with that many.
+/// Each function's names, argument count and implementation. The count is checked before the call.
 const FUNCTIONS: &[(&[&str], usize, Function)] = &[
     (&["secret"], ANY, secret),
     (&["secrets"], 1, secrets),
@@ -79,7 +79,7 @@ const FUNCTIONS: &[(&[&str], usize, Function)] = &[
     (&["subtract"], 2, |_, a| Ok(Value::Int(number(&a[1])?.wrapping_sub(number(&a[0])?)))),
 ];
 
-/// Gives a template the functions.
+/// Registers the functions on a template.
 pub(super) fn add(mut template: Template, context: &Arc<Context>) -> Template {
     for &(names, count, function) in FUNCTIONS {
         for &name in names {
@@ -101,7 +101,7 @@ impl Context {
     }
 }
 
-/// A read; with `name=value` after the path, a write.
+/// Reads a secret, or writes if `name=value` arguments follow the path.
 fn secret(context: &Context, arguments: &[Value]) -> Outcome {
     let mut words = arguments.iter().map(|word| text(word).map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
     let call = match words.len() {
@@ -133,7 +133,7 @@ fn secret(context: &Context, arguments: &[Value]) -> Outcome {
     ]))
 }
 
-/// A field of the envelope; one that is missing is nil.
+/// Converts a response field. A missing field becomes nil.
 fn field(value: &impl Serialize) -> Value {
     of_json(&json!(value))
 }
@@ -161,12 +161,12 @@ fn file(context: &Context, arguments: &[Value]) -> Outcome {
 }
 
 fn decode(context: &Context, alphabet: &GeneralPurpose, encoded: &Value) -> Outcome {
-    // `base64` breaks its lines, and Go reads over that.
+    // The `base64` tool wraps lines, and Go ignores the line breaks.
     let bytes = alphabet.decode(text(encoded)?.replace(['\r', '\n'], "")).map_err(|_| "the text is not base64")?;
     string(context.values().text(bytes))
 }
 
-/// As Go's encoder does. In JSON these characters are in strings only.
+/// Escapes HTML characters as Go's JSON encoder does. In JSON they occur only inside strings.
 fn escape_html(json: &str) -> String {
     let escape = |text: String, c: char| text.replace(c, &format!("\\u{:04x}", u32::from(c)));
     ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json.to_owned(), escape)
@@ -207,7 +207,7 @@ fn string(text: impl AsRef<str>) -> Outcome {
 }
 
 fn text(value: &Value) -> Result<&str, String> {
-    value.as_str().ok_or_else(|| expected("a text", value))
+    value.as_str().ok_or_else(|| expected("a string", value))
 }
 
 fn number(value: &Value) -> Result<i64, String> {

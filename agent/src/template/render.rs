@@ -1,4 +1,4 @@
-//! One template to the content of its file, or to the reason why there is none.
+//! Renders one template to the content of its file.
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -14,9 +14,9 @@ use super::secrets::Secrets;
 use super::settings::{Template, Text};
 use crate::describe;
 
-/// The longest rendering.
+/// Maximum size of the output.
 pub(super) const OUTPUT_BYTES_MAX: usize = 16 << 20;
-/// Turns of all `range` loops of one rendering.
+/// Maximum total `range` iterations per render.
 const TURNS_MAX: u64 = 1_000_000;
 const MISSING: &str = "the template prints a key that is missing or null; `error_on_missing_key = true` names a missing one, `false` \
                        prints `<no value>`";
@@ -45,8 +45,8 @@ pub(super) fn parse(template: &Template) -> Result<gotmpl::Template, String> {
     Ok(engine)
 }
 
-/// The library stops without a word at an `end` too many, and takes the end of the text for one that is missing. In both cases
-/// what is appended to the text is not the last part of its outermost level.
+/// Checks that blocks are balanced. The library silently stops at an extra `end`, and treats end of input as a missing
+/// one. In both cases a marker appended to the text is not the last top-level node.
 fn is_balanced(text: &str, left: &str, right: &str) -> bool {
     const LAST: &str = "\u{1}the end";
     let parsed = gotmpl::Template::new(LAST).delims(left, right).parse(&format!("{text}{LAST}"));
@@ -66,14 +66,15 @@ pub(super) fn render(template: &Template, secrets: &Arc<Mutex<Secrets>>) -> Resu
     }
 }
 
-/// Go's functions that make text turn a missing key into words, which an application would take for its password.
+/// Makes Go's formatting functions fail on a missing key. They would otherwise print a placeholder, which an
+/// application would use as its password.
 fn refuse_missing(engine: gotmpl::Template) -> gotmpl::Template {
     ["print", "println", "printf", "urlquery", "html", "js"].into_iter().fold(engine, |engine, name| {
         engine.func(name, move |arguments| {
             if arguments.contains(&Value::Nil) {
                 return Err(TemplateError::Exec(MISSING.into()));
             }
-            // The library gives its own functions only to templates.
+            // The library's built-in functions can be called only from a template.
             let passed: String = (0..arguments.len()).map(|at| format!(" (index . {at})")).collect();
             let text =
                 gotmpl::execute(&format!("{{{{{name}{passed}}}}}"), &Value::List(arguments.iter().cloned().collect()))?;
@@ -102,7 +103,7 @@ impl fmt::Write for Output {
         if piece == "<no value>" && !self.prints_missing {
             self.refusal = Some(MISSING);
         } else if self.text.len() + piece.len() > OUTPUT_BYTES_MAX {
-            self.refusal = Some("the rendering is longer than 16 MiB");
+            self.refusal = Some("the output is larger than 16 MiB");
         } else {
             self.text.push_str(piece);
             return Ok(());
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_block_has_its_end() {
+    fn detects_unbalanced_blocks() {
         for (text, balanced) in [
             ("", true),
             ("{{ with 1 }}a{{ else }}b{{ end -}} ", true),
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn no_function_makes_text_of_a_missing_key() {
+    fn formatting_functions_reject_missing_keys() {
         let data = Value::List([Value::String("a b".into()), Value::Nil].into_iter().collect());
         for call in ["urlquery", "print 1", "printf \"%q\"", "html", "js"] {
             let run = |at: usize| {

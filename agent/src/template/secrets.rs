@@ -1,4 +1,5 @@
-//! What templates read from the server. An answer serves all templates, until an event or its age outdates it.
+//! Fetches and caches the secrets that templates read. All templates share a response until an event or its age
+//! invalidates it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +19,10 @@ use url::Url;
 use crate::describe::{self, Explain};
 use crate::state::{Change, Token};
 
-/// Different requests of all templates together.
+/// Maximum distinct requests across all templates.
 const CALLS_MAX: usize = 10_000;
 
-/// A request as a template writes it.
+/// A request as written in a template.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Call {
     Read(String),
@@ -42,11 +43,11 @@ pub(super) struct Fetched {
 }
 
 struct Held {
-    /// The path that was asked; that of a list ends in a slash.
+    /// The requested path. List paths end in a slash.
     path: String,
     fetched: Arc<Fetched>,
     due: Duration,
-    /// Whether asking again makes another secret.
+    /// Whether repeating the request would issue a new secret.
     is_issued: bool,
     is_used: bool,
 }
@@ -56,9 +57,9 @@ pub(super) struct Secrets {
     interval: Duration,
     explain: Explain,
     held: BTreeMap<Call, Held>,
-    /// The failures of this round, which are not asked again in it.
+    /// Requests that failed in this round. They are not retried until the next one.
     failed: BTreeMap<Call, String>,
-    /// Set when the server did not answer in this round: each further request would wait as long.
+    /// Set if the server was unreachable in this round: each further request would wait as long.
     outage: Option<String>,
     was_refused: bool,
     versions: BTreeMap<String, Option<u64>>,
@@ -70,9 +71,9 @@ impl Secrets {
         Self { token, interval, explain, held, failed, outage: None, was_refused: false, versions }
     }
 
-    /// Begins a round of all templates.
+    /// Starts a round of rendering all templates.
     pub(super) fn begin(&mut self, token: Arc<Token>, changes: &BTreeSet<Change>, now: Duration) {
-        // A lease ends with the token that asked for it.
+        // Leases expire with the token that created them.
         let is_same = self.token.secret.expose() == token.secret.expose();
         self.held.retain(|_, held| {
             held.is_used = false;
@@ -82,13 +83,13 @@ impl Secrets {
         (self.token, self.outage, self.was_refused) = (token, None, false);
     }
 
-    /// Ends the round. Gives the time of the next one, and whether the server refused something.
+    /// Ends the round. Returns the time of the next one, and whether the server rejected the token.
     pub(super) fn end(&mut self, is_complete: bool, now: Duration) -> (Duration, bool) {
         self.held.retain(|_, held| held.is_used || !is_complete);
         (self.held.values().map(|held| held.due).fold(now + self.interval, Duration::min), self.was_refused)
     }
 
-    /// The secrets that were asked for since the last call, with their versions.
+    /// Returns the secrets requested since the last call, with their versions.
     pub(super) fn take_versions(&mut self) -> BTreeMap<String, Option<u64>> {
         std::mem::take(&mut self.versions)
     }
@@ -137,7 +138,7 @@ impl Secrets {
         let (path, engine) = match kv::locate(client, None, name) {
             Ok(place) => (place.as_written_or_below(prefix), place.engine),
             Err(error) if error.is_transient() => return Err(error),
-            // The request itself says best why it fails.
+            // Send the request anyway: its error is more informative.
             Err(_) => (name.trim_matches('/').to_owned(), Engine::V1),
         };
         let answer = match call {
@@ -172,7 +173,7 @@ impl Fetched {
         }
     }
 
-    /// How long a secret is valid that was made for this request: a lease, a token, or a certificate.
+    /// Returns the TTL of a secret issued for this request: a lease, a token or a certificate.
     fn lifetime(&self) -> Option<Duration> {
         let Self { envelope, certificate, .. } = self;
         let leased = envelope.lease_duration.filter(|_| envelope.lease_id.as_ref().is_some_and(|id| !id.is_empty()));

@@ -10,7 +10,7 @@ use super::render;
 use crate::config::{Block, GROUPS, USERS};
 use crate::file::{Access, Destination};
 
-/// How often secrets are read without an event.
+/// Default interval at which secrets are reread without an event.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Retries before `exit_on_retry_failure` ends the agent.
 const RETRIES: u32 = 12;
@@ -18,7 +18,7 @@ const RETRIES: u32 = 12;
 pub(crate) struct Templates {
     pub(crate) all: Vec<Template>,
     pub(super) interval: Duration,
-    /// After so many retries the agent ends; `None` is never.
+    /// Retries after which the agent exits; `None` for unlimited.
     pub(super) retries_max: Option<u32>,
     pub(super) exit_after_auth: bool,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Templates {
 pub(crate) struct Template {
     pub(super) text: Text,
     pub(super) delimiters: (String, String),
-    /// Not set: a key that is missing may be tested, but not printed.
+    /// If unset, a missing key may be tested but not printed.
     pub(super) error_on_missing_key: Option<bool>,
     pub(in super::super) destination: Destination,
     pub(super) command: Option<Command>,
@@ -34,12 +34,12 @@ pub(crate) struct Template {
 
 pub(super) enum Text {
     Contents(String),
-    /// Read for each rendering.
+    /// A file, reread for each render.
     Source(PathBuf),
 }
 
 impl Templates {
-    /// `retry` is the block of that name in `vault`.
+    /// Reads the template settings. `retry` is the `vault.retry` block.
     pub(crate) fn read(top: &mut Block, mut retry: Block, exit_after_auth: bool) -> Result<Self, Error> {
         let mut config = top.block("template_config")?;
         let retries = match retry.text("num_retries")?.as_deref() {

@@ -1,4 +1,5 @@
-//! Between JSON, bytes and the values of templates. Go has two kinds of strings that the engine lacks.
+//! Conversions between JSON, bytes and template values. Emulates two Go string types that the engine lacks: binary
+//! strings and `json.Number`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,20 +8,20 @@ use gotmpl::Value;
 use keyward_api::SecretData;
 use serde_json::Value as Json;
 
-/// The bytes from 0x80 of binary data stand as the last characters of Unicode, which are for private use.
+/// Offset that maps bytes from 0x80 in binary data to the last Unicode code points, which are for private use.
 const BYTE_ZERO: u32 = 0x10_ff00;
 
-/// What one rendering knows about its strings.
+/// Per-render information about strings.
 #[derive(Default)]
 pub(super) struct Values {
-    /// By their address, the strings that are numbers of a secret. As Go's `json.Number`, they print and compare as their
-    /// text, and are numbers again in JSON.
+    /// Strings that represent numbers in a secret, keyed by address. Like Go's `json.Number`, they print and compare as
+    /// text, and serialise as JSON numbers.
     numbers: BTreeMap<usize, Arc<str>>,
     has_binary: bool,
 }
 
 impl Values {
-    /// The `data` of a response.
+    /// Converts the `data` of a response.
     pub(super) fn of_secret(&mut self, data: &SecretData) -> Value {
         let mut number = |number: &serde_json::Number| {
             let text: Arc<str> = number.to_string().into();
@@ -44,7 +45,7 @@ impl Values {
         }
     }
 
-    /// Any bytes as a string.
+    /// Encodes arbitrary bytes as a string.
     pub(super) fn text(&mut self, bytes: Vec<u8>) -> String {
         String::from_utf8(bytes).unwrap_or_else(|error| {
             self.has_binary = true;
@@ -53,7 +54,7 @@ impl Values {
         })
     }
 
-    /// The bytes that a string stands for.
+    /// Decodes a string to the bytes it represents.
     pub(super) fn bytes(&self, text: &str) -> Vec<u8> {
         if !self.has_binary {
             return text.into();
@@ -69,7 +70,7 @@ impl Values {
     }
 }
 
-/// JSON whose numbers are numbers.
+/// Converts JSON, keeping numbers as numeric values.
 pub(super) fn of_json(json: &Json) -> Value {
     convert(json, &mut |number| {
         number.as_i64().map_or_else(|| number.as_f64().map_or(Value::Nil, Value::Float), Value::Int)

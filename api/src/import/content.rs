@@ -1,4 +1,4 @@
-//! What items say. Mounts are named by the UUID that they have at the source.
+//! The content types of import items. Mounts are identified by their UUID at the source.
 //!
 //! | name of the item | content |
 //! |---|---|
@@ -13,10 +13,10 @@
 //! | in a KV 2 mount | [`Secret`] |
 //! | in a KV 1 mount | the value, as JSON text in a string |
 //! | `secret-id/<role>/<accessor>` in an AppRole mount | [`SecretId`] |
-//! | `crls/<name>` in a certificate mount | its serial numbers in decimal, with blanks between |
-//! | `auth/token/roles/<name>`, and other paths of log-in methods | the parameters of a write to that path |
+//! | `crls/<name>` in a certificate mount | its serial numbers in decimal, separated by spaces |
+//! | `auth/token/roles/<name>`, and other paths of auth methods | the parameters of a write to that path |
 //!
-//! An AppRole role has one parameter more, [`ROLE_KEY`].
+//! An AppRole role has one extra parameter, [`ROLE_KEY`].
 
 use std::collections::BTreeMap;
 
@@ -26,68 +26,68 @@ use serde::{Deserialize, Serialize};
 use super::Hidden;
 pub use crate::kv::KvConfig;
 
-/// The parameter of an AppRole role that has the key of its secret ids.
+/// The AppRole role parameter that holds the HMAC key of the role's secret IDs.
 pub const ROLE_KEY: &str = "hmac_key";
-/// What stands for the token store where a mount is named.
+/// Identifies the token store in place of a mount UUID.
 pub const TOKEN_STORE: &str = "token";
 
-/// A secrets engine or a log-in method.
+/// A secrets engine or an auth method.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Mount {
-    /// Where it is to stand, with a slash at its end.
+    /// Target path, with a trailing slash.
     pub path: String,
     /// The engine: `kv1`, `kv2`, `approle` …
     pub kind: String,
-    /// For people.
+    /// Human-readable description.
     pub description: String,
-    /// As templates in policies name it.
+    /// The accessor, which policy templates refer to.
     pub accessor: String,
-    /// As shown.
+    /// Mount options, as displayed.
     pub options: Option<BTreeMap<String, String>>,
-    /// Of its tokens or leases.
+    /// TTLs of its tokens or leases.
     pub lifetimes: Lifetimes,
     /// `hidden`, `unauth` or empty.
     pub listing_visibility: String,
-    /// As shown.
+    /// The `local` flag, as displayed.
     pub local: bool,
-    /// Lists of its configuration, by name.
+    /// List-valued settings, by name.
     pub lists: BTreeMap<String, Vec<String>>,
-    /// Of a log-in method: `default-service` and so on.
+    /// For an auth method, the token type, such as `default-service`.
     pub token_type: String,
-    /// Of a log-in method: when wrong credentials lock a name.
+    /// For an auth method, the user lockout settings.
     pub lockout: Option<Lockout>,
-    /// Of KV 2.
+    /// For KV 2, the engine configuration.
     pub kv: KvConfig,
 }
 
-/// Seconds; 0 for the system's.
+/// TTLs in seconds; 0 selects the system default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Lifetimes {
-    /// Where nothing else is said.
+    /// Default TTL.
     pub default_s: i64,
-    /// At most.
+    /// Maximum TTL.
     pub max_s: i64,
 }
 
-/// What is 0 has its default.
+/// User lockout settings; 0 selects the default.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Lockout {
-    /// Wrong credentials in a row.
+    /// Consecutive failed logins that trigger a lockout.
     pub threshold: u32,
-    /// Seconds that the lock lasts.
+    /// Lockout duration in seconds.
     pub duration_s: i64,
-    /// Seconds after which the count begins anew.
+    /// Seconds after which the failure counter resets.
     pub reset_s: i64,
-    /// Whether nothing is locked.
+    /// Whether lockout is disabled.
     pub disabled: bool,
 }
 
 /// An ACL policy.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Policy {
-    /// With the paths that mounts have here.
+    /// Policy text, rewritten for the target mount paths.
     pub text: String,
-    /// When it ends.
+    /// Expiry time.
     pub expires: Option<Timestamp>,
     /// Whether template values may contain `/`. Omitted if false, so that the hashes of earlier imports still match.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -100,51 +100,51 @@ pub struct Policy {
 /// A KV 2 secret without its values.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Secret {
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When it last changed.
+    /// Time of the last change.
     pub updated: Timestamp,
-    /// By whom.
+    /// Author of the last change.
     pub updated_by: Option<Author>,
-    /// What an unversioned read gets.
+    /// The version that an unversioned read returns.
     pub current: u64,
-    /// The lower end of what pruning left.
+    /// The oldest version left after pruning.
     pub oldest: u64,
-    /// By ascending number.
+    /// The versions, in ascending order.
     pub versions: Vec<Version>,
-    /// Its own, of which 0 and `false` leave the matter to the mount.
+    /// Per-secret settings; 0 and `false` defer to the mount.
     pub settings: KvConfig,
     /// How often the settings were written.
     pub metadata_version: u64,
-    /// Its users' notes.
+    /// User-defined metadata.
     pub custom_metadata: BTreeMap<String, String>,
 }
 
-/// A version of it.
+/// One version of a KV 2 secret.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Version {
-    /// 1, 2, 3 …
+    /// Version number, starting at 1.
     pub number: u64,
-    /// When it was written.
+    /// Creation time.
     pub created: Timestamp,
-    /// Since when it is deleted, or when it will be.
+    /// Deletion time, which may be in the future.
     pub deletion: Option<Timestamp>,
-    /// Whether its value is gone for good.
+    /// Whether the value was permanently destroyed.
     pub destroyed: bool,
-    /// Who wrote it.
+    /// Author of the write.
     pub created_by: Option<Author>,
-    /// Who deleted it.
+    /// Author of the deletion.
     pub deleted_by: Option<Author>,
 }
 
-/// Who changed a secret, in the words of Vault's metadata.
+/// The author of a change to a secret, as in Vault's metadata.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Author {
     /// The display name of the token.
     pub actor: String,
     /// `create`, `update` …
     pub operation: String,
-    /// Its entity, or else the id of the client.
+    /// The token's entity ID, or else the client ID.
     pub client: String,
 }
 
@@ -153,116 +153,116 @@ pub struct Author {
 pub struct Token {
     /// The token in its short form.
     pub id: Hidden,
-    /// The accessor of the token that it ends with.
+    /// Accessor of the parent token.
     pub parent: Option<String>,
-    /// The mount of the method that made it, and the name that stands for the caller there.
+    /// The mount of the auth method that issued it, and the caller's name in that method.
     pub login: Option<(String, String)>,
-    /// With the names that they have here.
+    /// Policies, by their target names.
     pub policies: Vec<String>,
-    /// The path that made it.
+    /// Creation path.
     pub path: String,
-    /// Shown in look-ups.
+    /// Display name, shown in lookups.
     pub display_name: String,
-    /// Shown in look-ups, and read by the method at a renewal.
+    /// Metadata, shown in lookups and read by the auth method on renewal.
     pub meta: Option<BTreeMap<String, String>>,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When its lease began.
+    /// Start of its lease.
     pub issued: Option<Timestamp>,
-    /// Its last renewal.
+    /// Time of the last renewal.
     pub renewed: Option<Timestamp>,
-    /// When it ends.
+    /// Expiry time.
     pub expires: Option<Timestamp>,
-    /// Seconds that it was made for.
+    /// Creation TTL in seconds.
     pub ttl_s: i64,
-    /// Seconds that it never outlives; 0 for none.
+    /// Explicit maximum TTL in seconds; 0 for none.
     pub explicit_max_ttl_s: i64,
-    /// Seconds of each renewal; 0 if it is not periodic.
+    /// Renewal period in seconds; 0 if the token is not periodic.
     pub period_s: i64,
-    /// Uses left; 0 for any number.
+    /// Remaining uses; 0 for unlimited.
     pub uses: i64,
-    /// From where it works.
+    /// CIDR blocks from which it may be used.
     pub bound_cidrs: Vec<String>,
-    /// The token role that made it.
+    /// The token role it was created with.
     pub role: Option<String>,
-    /// The id of its entity.
+    /// Entity ID.
     pub entity: Option<String>,
     /// Whether it can be renewed.
     pub renewable: bool,
 }
 
-/// A secret id of an AppRole role.
+/// A secret ID of an AppRole role.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SecretId {
-    /// The key of its role.
+    /// The HMAC key of its role.
     pub role_key: Hidden,
     /// HMAC-SHA-256 of the secret id under that key, in hex.
     pub hmac: Hidden,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// When it was last used or changed.
+    /// Time of the last use or change.
     pub updated: Timestamp,
-    /// When it ends.
+    /// Expiry time.
     pub expires: Option<Timestamp>,
-    /// Seconds that it was made for.
+    /// Creation TTL in seconds.
     pub ttl_s: i64,
-    /// Log-ins left; 0 for any number.
+    /// Remaining logins; 0 for unlimited.
     pub uses: i64,
-    /// Goes to its tokens.
+    /// Metadata, copied to the tokens it issues.
     pub metadata: BTreeMap<String, String>,
-    /// From where it works.
+    /// CIDR blocks from which it may be used.
     pub cidr_list: Vec<String>,
-    /// From where its tokens work.
+    /// CIDR blocks from which its tokens may be used.
     pub token_bound_cidrs: Vec<String>,
 }
 
-/// A person or a machine.
+/// An identity entity: a person or a machine.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Entity {
-    /// Unique.
+    /// Unique name.
     pub name: String,
-    /// With the names that they have here.
+    /// Policies, by their target names.
     pub policies: Vec<String>,
-    /// An administrator's notes.
+    /// Metadata set by an administrator.
     pub metadata: BTreeMap<String, String>,
-    /// Whether its tokens and log-ins are refused.
+    /// Whether its tokens and logins are rejected.
     pub disabled: bool,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
-    /// Ids of the entities that became part of it.
+    /// IDs of the entities merged into it.
     pub merged: Vec<String>,
 }
 
-/// The name of an entity or a group at a log-in method.
+/// An alias: the name of an entity or group in an auth method.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Alias {
     /// The id of the entity or group.
     pub owner: String,
-    /// The method, or [`TOKEN_STORE`].
+    /// The auth method's mount, or [`TOKEN_STORE`].
     pub mount: String,
-    /// The name there.
+    /// The name in that method.
     pub name: String,
-    /// What the method said at the last log-in.
+    /// Metadata set by the auth method at the last login.
     pub metadata: BTreeMap<String, String>,
-    /// An administrator's notes.
+    /// Metadata set by an administrator.
     pub custom_metadata: BTreeMap<String, String>,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
 }
 
 /// A group without its members.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Group {
-    /// Unique.
+    /// Unique name.
     pub name: String,
-    /// Whether a log-in method says who is in it.
+    /// Whether an auth method determines the membership.
     pub external: bool,
-    /// With the names that they have here.
+    /// Policies, by their target names.
     pub policies: Vec<String>,
-    /// An administrator's notes.
+    /// Metadata set by an administrator.
     pub metadata: BTreeMap<String, String>,
-    /// The id of its alias, and that.
+    /// The group's alias, with its ID.
     pub alias: Option<(String, Alias)>,
-    /// When it was made.
+    /// Creation time.
     pub created: Timestamp,
 }

@@ -12,8 +12,10 @@ use crate::item::{ImportItem, State};
 const NO_METHOD: &str = "the log-in method of the alias stays behind";
 
 impl Reader<'_> {
+    /// Reads entities, aliases, groups and memberships.
+    ///
     /// # Errors
-    /// What `sink` refuses; one cannot be read, and it may be disabled or have a policy that denies.
+    /// `sink` fails, or an entry cannot be read: it might be disabled or have a deny policy.
     pub(in super::super) fn identity(&self, sink: Sink<'_>) -> Result<(), Error> {
         let mut known = HashSet::new();
         for entity in self.snapshot.entities() {
@@ -68,7 +70,7 @@ impl Reader<'_> {
         ImportItem::new(format!("identity/group/id/{}", group.id), &content).noting(note)
     }
 
-    /// `None` if its method does not come.
+    /// Converts an alias. Returns `None` if its auth method is not imported.
     fn alias(&self, owner: &str, alias: &Alias) -> Option<content::Alias> {
         let method = self.snapshot.auth_mounts().iter().find(|mount| mount.accessor == alias.mount_accessor)?;
         let mount =

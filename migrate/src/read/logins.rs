@@ -1,4 +1,4 @@
-//! What log-in methods keep, and the roles of the token store.
+//! Reads the contents of auth methods, and token roles.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,10 @@ use crate::error::Error;
 use crate::item::{ImportItem, State};
 
 impl Reader<'_> {
-    /// The revocation lists of a mount, if it has any.
+    /// Reads a mount's revocation lists, if it has any.
     ///
     /// # Errors
-    /// What `sink` refuses; one cannot be read.
+    /// `sink` fails, or a list cannot be read.
     pub(in super::super) fn revocations(&self, mount: &Mount, sink: Sink<'_>) -> Result<(), Error> {
         if mount.kind != "cert" {
             return Ok(());
@@ -43,8 +43,10 @@ impl Reader<'_> {
         self.definitions(mount, "", sink)
     }
 
+    /// Reads the token roles.
+    ///
     /// # Errors
-    /// What `sink` refuses.
+    /// `sink` fails.
     pub(in super::super) fn token_roles(&self, sink: Sink<'_>) -> Result<(), Error> {
         self.token_store().map_or(Ok(()), |store| self.definitions(store, "auth/token/", sink))
     }
@@ -93,7 +95,7 @@ impl Reader<'_> {
         ImportItem::new(name, &content)
     }
 
-    /// The parameters of a write, with `more`, and with the names that policies have here.
+    /// Builds an item from the parameters of a write, adding `extra` and mapping policy names to the target.
     fn defined(&self, before: &str, definition: &Definition, more: &[(&str, &str)]) -> Result<ImportItem, Error> {
         let unreadable = || Error::Snapshot(format!("{} of the snapshot cannot be read", definition.path));
         let Ok(Value::Object(mut body)) = serde_json::from_slice(definition.body.expose()) else {
@@ -110,7 +112,7 @@ impl Reader<'_> {
                 _ => self.held(&there).into(),
             };
         }
-        // Vault stores defaults for OCSP also where it is off.
+        // Vault stores OCSP defaults even if OCSP is disabled.
         if body.get("ocsp_enabled") == Some(&Value::Bool(false)) {
             body.retain(|name, _| !name.starts_with("ocsp_"));
         }

@@ -10,19 +10,21 @@ use super::{Reader, Sink, or_unreadable, signed};
 use crate::error::Error;
 use crate::item::{ImportItem, State};
 
-/// What a token has from those above it.
+/// State that a token inherits from its ancestors.
 #[derive(Clone, Copy, Default)]
 struct Above<'a> {
-    /// The nearest one that comes.
+    /// The nearest imported ancestor.
     parent: Option<&'a str>,
-    /// The first end of those that stay behind, which no longer take their children along.
+    /// The earliest expiry among skipped ancestors, whose expiry will no longer revoke their children.
     end: Option<Timestamp>,
     ended: bool,
 }
 
 impl Reader<'_> {
+    /// Reads the service tokens.
+    ///
     /// # Errors
-    /// What `sink` refuses.
+    /// `sink` fails.
     pub(in super::super) fn tokens(&self, sink: Sink<'_>) -> Result<(), Error> {
         let mut tokens = Vec::new();
         for token in self.snapshot.tokens() {
@@ -35,7 +37,7 @@ impl Reader<'_> {
             tokens.iter().map(|token| (&**token.id.expose(), Vec::new())).collect();
         let mut next = Vec::new();
         for token in &tokens {
-            // Vault serves a token whose parent has no entry any more.
+            // Vault accepts a token whose parent entry no longer exists.
             match token.parent.as_ref().and_then(|parent| children.get_mut(&**parent.expose())) {
                 Some(family) => family.push(token),
                 None => next.push((token, Above::default())),

@@ -1,4 +1,4 @@
-//! Who Keyward is at a store: one session for all threads, begun once however many wait for it.
+//! Keyward's session at an external store. All threads share it, and concurrent callers share one login.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,52 +15,52 @@ use super::answer::{self, Auth, Envelope};
 use super::wire::Wire;
 use crate::Fault;
 
-/// Seconds until credentials that the store refused are tried again. Stores lock a role after some log-ins that failed.
+/// Seconds before rejected credentials are retried. Stores lock a role after several failed logins.
 const REFUSED_PAUSE: i64 = 60;
-/// Seconds until a renewal that failed is tried again.
+/// Seconds before a failed renewal is retried.
 const RENEWAL_PAUSE: i64 = 10;
-/// Seconds that a renewal must give. Close to the longest time that a token may last, it gives less and less.
+/// Minimum TTL in seconds that a renewal must yield. Renewals get shorter as the token nears its max TTL.
 const RENEWED_MIN: i64 = 3;
-/// How long a log-in or a renewal may take.
+/// Timeout of a login or renewal.
 const LOGIN_MAX: Duration = Duration::from_secs(4);
 
-/// How Keyward logs in at a store.
+/// How Keyward authenticates to a store.
 #[derive(Debug)]
 pub enum Login {
-    /// With a token that somebody made for it.
+    /// A token supplied by the operator.
     Token(Secret<String>),
-    /// With the method AppRole.
+    /// The AppRole auth method.
     AppRole {
-        /// Where the method is mounted, without `auth/`.
+        /// Mount path of the method, without `auth/`.
         mount: String,
-        /// Which role.
+        /// The role ID.
         role_id: String,
-        /// Its secret.
+        /// The secret ID.
         secret_id: Secret<String>,
     },
 }
 
-/// A token that the store knows.
+/// A token for the store, with its renewal schedule.
 pub(super) struct Session {
     pub(super) token: HeaderValue,
     ends: Option<Timestamp>,
     renewable: bool,
-    /// From when on it may be renewed, in seconds: whoever begins pushes it back.
+    /// Earliest renewal time, in seconds. The caller that starts a renewal postpones it.
     renewal: AtomicI64,
 }
 
-/// The one session at a store.
+/// Manages the single session at a store.
 pub(super) struct Sessions {
     login: Login,
     wire: Arc<Wire>,
     current: Mutex<Option<Arc<Session>>>,
-    /// Held by whoever logs in, with what came of the last attempt that failed.
+    /// Locked during a login. Holds the last failure.
     turn: tokio::sync::Mutex<Option<Failure>>,
 }
 
 struct Failure {
     at: Instant,
-    /// Until when there is no other attempt.
+    /// No new attempt is made before this time.
     until: Timestamp,
     fault: Fault,
 }
@@ -70,10 +70,10 @@ impl Sessions {
         Self { login, wire, current: Mutex::new(None), turn: tokio::sync::Mutex::new(None) }
     }
 
-    /// The session, which is begun if there is none. One that ends soon is renewed meanwhile.
+    /// Returns the session, logging in if there is none. A session that expires soon is renewed in the background.
     ///
     /// # Errors
-    /// As the log-in is refused.
+    /// The login fails.
     pub(super) async fn get(self: &Arc<Self>, until: Instant) -> Result<Arc<Session>, Fault> {
         let now = self.wire.now();
         let Some(session) = self.current() else { return self.begin(None, until).await };
@@ -87,10 +87,10 @@ impl Sessions {
         Ok(session)
     }
 
-    /// A session in place of one that the store does not know any more.
+    /// Replaces a session that the store no longer accepts.
     ///
     /// # Errors
-    /// As the log-in is refused.
+    /// The login fails.
     pub(super) async fn instead_of(
         self: &Arc<Self>,
         dead: &Arc<Session>,
@@ -100,10 +100,11 @@ impl Sessions {
         self.begin(None, until).await
     }
 
-    /// Keeps the session while nobody needs it: a given token would end for good, and an AppRole's secret may work only once.
+    /// Keeps an idle session alive: a supplied token would expire permanently, and an AppRole secret ID may be
+    /// single-use.
     ///
     /// # Errors
-    /// As the log-in is refused.
+    /// The login fails.
     pub(super) async fn keep(self: &Arc<Self>) -> Result<(), Fault> {
         let now = self.wire.now();
         match self.current() {
@@ -118,28 +119,28 @@ impl Sessions {
         }
     }
 
-    /// Notes that the store does not take a session that was begun just now: another one would fare no better.
+    /// Records that the store rejected a newly created session, so another login would not help.
     pub(super) fn refuse(&self, session: &Arc<Session>) -> Fault {
         let fault = Fault::Forbidden("it does not take the token that it gave, perhaps because of where it comes from");
         self.forget(session);
-        // Whoever logs in just now will see it, too.
+        // A concurrent login will hit the same rejection.
         if let Ok(mut turn) = self.turn.try_lock() {
             *turn = Some(self.failure(&fault));
         }
         fault
     }
 
-    /// Gives the session back if it was begun here.
+    /// Drops the session, and revokes its token if Keyward obtained it by logging in.
     pub(super) async fn end(&self) {
         let Some(session) = self.current() else { return };
         self.forget(&session);
         if matches!(self.login, Login::AppRole { .. }) {
             let request = self.wire.request(Method::POST, "/v1/auth/token/revoke-self".to_owned(), LOGIN_MAX);
-            drop(self.wire.send(request, Some(&session.token)).await); // it ends by itself, too
+            drop(self.wire.send(request, Some(&session.token)).await); // best effort: the token also expires
         }
     }
 
-    /// When the session ends unless it is renewed.
+    /// Returns when the session expires unless it is renewed.
     pub(super) fn ends(&self) -> Option<Timestamp> {
         self.current()?.ends
     }
@@ -159,8 +160,8 @@ impl Sessions {
         }
     }
 
-    /// Logs in, unless there is another session than the old one by now. Whoever asked may go away: the log-in is finished all the
-    /// same, because it may have used up a secret that works once.
+    /// Logs in, unless a session other than `old` already exists. The login completes even if the caller is cancelled,
+    /// because it may have consumed a single-use secret ID.
     async fn begin(self: &Arc<Self>, old: Option<Arc<Session>>, until: Instant) -> Result<Arc<Session>, Fault> {
         let (sessions, asked) = (Arc::clone(self), Instant::now());
         let begun = tokio::spawn(async move {
@@ -219,7 +220,7 @@ impl Sessions {
         }
     }
 
-    /// A given token is used as it is. How long it lasts is asked, if it may ask that.
+    /// Uses a supplied token as is, and looks up its TTL if its policies allow that.
     async fn look_up(&self, token: &Secret<String>) -> Result<Session, Fault> {
         #[derive(Deserialize)]
         struct Lasts {
@@ -244,18 +245,18 @@ impl Sessions {
         Ok(self.lasting(header, ttl, renewable))
     }
 
-    /// Makes the session last longer, or begins another one.
+    /// Renews the session, or logs in again.
     async fn renew(self: Arc<Self>, old: Arc<Session>) {
         let renewed = if old.renewable { self.renewed(&old).await } else { None };
         match renewed {
             Some(renewed) => {
-                // In turn, so that none that was begun meanwhile is lost.
+                // Take the login lock, so that a session created in the meantime is not overwritten.
                 let _turn = self.turn.lock().await;
                 if self.current().is_some_and(|current| current.token == old.token) {
                     self.replace(&Arc::new(renewed));
                 }
             }
-            // The old one serves until its end.
+            // The old session stays in use until it expires.
             None if matches!(self.login, Login::AppRole { .. }) => {
                 drop(self.begin(Some(old), Instant::now() + LOGIN_MAX).await)
             }
@@ -278,7 +279,7 @@ impl Sessions {
         Ok(self.lasting(header(SecretBytes::new(client_token.into_bytes()))?, lease_duration, renewable))
     }
 
-    /// `seconds` 0 lasts for ever.
+    /// Builds a session with a TTL of `seconds`; 0 means no expiry.
     fn lasting(&self, token: HeaderValue, seconds: i64, renewable: bool) -> Session {
         let now = self.wire.now();
         let ttl_s = u64::try_from(seconds).unwrap_or(0);
@@ -290,7 +291,7 @@ impl Sessions {
 }
 
 impl Session {
-    /// Whether it is time to renew it, which only one caller is told.
+    /// Returns whether a renewal is due. Only one concurrent caller gets `true`.
     fn must_renew(&self, now: Timestamp) -> bool {
         let at = self.renewal.load(Ordering::Relaxed);
         let next = now.plus_seconds(RENEWAL_PAUSE).seconds();
@@ -298,7 +299,7 @@ impl Session {
     }
 }
 
-/// A header that is wiped when the last one drops it, and never shown.
+/// Builds a sensitive header value that is zeroed when its last clone is dropped.
 fn header(token: SecretBytes) -> Result<HeaderValue, Fault> {
     let mut header = HeaderValue::from_maybe_shared(keyward_outbound::shared(token))
         .map_err(|_| Fault::Forbidden("no header can carry the token"))?;
@@ -312,7 +313,7 @@ fn login_body(role_id: &str, secret_id: &Secret<String>) -> Result<SecretBytes, 
         role_id: &'a str,
         secret_id: &'a str,
     }
-    // Room for all, so that nothing is left behind in smaller buffers.
+    // Allocate for the worst case, so that reallocation leaves no copies of the secret.
     let mut body = SecretBytes::new(Vec::with_capacity(64 + 6 * (role_id.len() + secret_id.expose().len())));
     serde_json::to_writer(body.expose_mut(), &Body { role_id, secret_id: secret_id.expose() })
         .map_err(|_| Fault::Invalid("the role_id and the secret_id are texts".into()))?;

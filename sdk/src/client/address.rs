@@ -1,4 +1,4 @@
-//! Addresses: of the server, of a proxy, and the name that a server has in its certificate.
+//! Parses server and proxy addresses, and applies the TLS server name.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
@@ -7,10 +7,10 @@ use reqwest::Url;
 use crate::Setting;
 use crate::error::Error;
 
-/// The address as a URL.
+/// Parses an address as a URL.
 ///
 /// # Errors
-/// No URL, or not `http` or `https`.
+/// It is not an `http` or `https` URL.
 pub fn parse_address(address: &Setting) -> Result<Url, Error> {
     let bad = || {
         Error::Invalid(format!(
@@ -25,13 +25,13 @@ pub fn parse_address(address: &Setting) -> Result<Url, Error> {
     Ok(url)
 }
 
-/// Whether an address is one of this machine's own.
+/// Returns whether the URL's host is a loopback address or `localhost`.
 pub fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// The address of a proxy.
+/// Parses a proxy address.
 pub(super) fn parse_proxy(proxy: &Setting) -> Result<reqwest::Proxy, Error> {
     let url: Option<Url> = proxy.value.parse().ok().filter(|url: &Url| matches!(url.scheme(), "http" | "https"));
     url.and_then(|url| reqwest::Proxy::all(url).ok()).ok_or_else(|| {
@@ -39,7 +39,7 @@ pub(super) fn parse_proxy(proxy: &Setting) -> Result<reqwest::Proxy, Error> {
     })
 }
 
-/// Host and port as the address has them.
+/// Returns the host and port as written in the URL.
 pub(super) fn authority_of(base: &Url) -> String {
     let port = base.port().map(|port| format!(":{port}")).unwrap_or_default();
     format!("{}{port}", base.host_str().unwrap_or_default())
@@ -50,7 +50,7 @@ pub(super) fn resolve(base: &Url) -> Option<Vec<SocketAddr>> {
     Some((host, base.port_or_known_default()?).to_socket_addrs().ok()?.collect())
 }
 
-/// Puts the name that the certificate must have in the place of the host.
+/// Replaces the URL's host with the name expected in the server's certificate.
 pub(super) fn set_name(base: &mut Url, name: &Setting) -> Result<(), Error> {
     let bad = || Error::Invalid(format!("`{}` must be a host's name, not `{}`", name.origin, name.value));
     if name.value.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok() {
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_address_is_told_apart() {
+    fn rejects_invalid_addresses_and_detects_loopback() {
         for bad in ["", "host:8200", "ftp://host", "127.0.0.1:8200"] {
             assert!(matches!(parse_address(&found(bad)), Err(Error::Invalid(_))), "{bad}");
         }

@@ -1,4 +1,4 @@
-//! A key that the sender of requests proves to have (DPoP, RFC 9449): each request goes with a proof of its own.
+//! DPoP (RFC 9449): each request carries its own proof of possession of a key.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -10,28 +10,28 @@ use reqwest::header::{HeaderMap, HeaderValue};
 use super::header::header_value;
 use crate::error::Error;
 
-/// The answer's field with what the next proof must repeat.
+/// The response header with the nonce for the next proof.
 pub(super) const NONCE: &str = "dpop-nonce";
 
-/// A key, and the newest nonce that the server gave.
+/// A DPoP key and the server's latest nonce.
 pub struct DpopSigner {
     key: Key,
     nonce: Mutex<Option<String>>,
 }
 
 impl DpopSigner {
-    /// A fresh key.
+    /// Generates a new key.
     ///
     /// # Errors
-    /// The system gives no randomness that could be one.
+    /// The system's randomness does not yield a valid key.
     pub fn fresh() -> Result<Self, Error> {
         Key::generate(&OsEntropy).map(Self::with).map_err(|error| unusable(&error))
     }
 
-    /// The key that was kept as these bytes.
+    /// Loads a stored key.
     ///
     /// # Errors
-    /// They are none.
+    /// The bytes are not a valid key.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         Key::from_bytes(bytes).map(Self::with).map_err(|error| unusable(&error))
     }
@@ -45,17 +45,17 @@ impl DpopSigner {
         &self.key
     }
 
-    /// Takes note of a nonce.
+    /// Stores a nonce from the server.
     pub(super) fn learn(&self, nonce: String) {
         *self.nonce.lock().unwrap_or_else(PoisonError::into_inner) = Some(nonce);
     }
 
-    /// Whether the server gave a nonce.
+    /// Returns whether the server has sent a nonce.
     pub(super) fn has_nonce(&self) -> bool {
         self.nonce.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// The fields of one request: the token, and the proof that goes with it.
+    /// Returns the headers for one request: the token and its proof.
     pub(super) fn prove(&self, method: &str, url: &str, token: &str) -> Result<HeaderMap, Error> {
         let nonce = self.nonce.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let proof = self.key.prove(method, url, token, nonce.as_deref(), SystemClock.now(), &OsEntropy);

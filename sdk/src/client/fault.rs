@@ -1,16 +1,16 @@
-//! What happened instead of an HTTP answer.
+//! Classifies transport errors.
 
 use std::error::Error as _;
 use std::io;
 
 use crate::error::Fault;
 
-/// Go's own answer to plain HTTP on a TLS port.
+/// Returns whether `body` is Go's response to plain HTTP on a TLS port.
 pub(super) fn said_https(body: &[u8]) -> bool {
     body.starts_with(b"Client sent an HTTP request to an HTTPS server")
 }
 
-/// What `error` means. `scheme` is what we spoke.
+/// Classifies `error`. `scheme` is the scheme of the request.
 pub(super) fn diagnose(error: &reqwest::Error, scheme: &str) -> Fault {
     if error.is_timeout() {
         return Fault::Timeout;
@@ -38,7 +38,7 @@ fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Fault> {
         return Some(fault);
     }
     let error = cause.downcast_ref::<io::Error>()?;
-    // An I/O error that wraps another is not its `source`.
+    // `io::Error::source` skips the error that it wraps.
     if let Some(fault) = error.get_ref().and_then(|inner| of_cause(inner)) {
         return Some(fault);
     }

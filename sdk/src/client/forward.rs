@@ -1,4 +1,4 @@
-//! Requests for others: with another token over the same connections, or passed on as they came.
+//! Requests on behalf of other callers: with another token over the same connections, or forwarded unchanged.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use super::header::header_value;
 use crate::{Client, Error, Options, Target};
 
 impl Client {
-    /// The same client and connections with this token.
+    /// Returns a client that uses this token and shares the connections.
     ///
     /// # Errors
-    /// No header can carry the token.
+    /// The token is not a valid header value.
     pub fn with_token(&self, token: &Secret<String>) -> Result<Self, Error> {
         let mut value = header_value(token.expose(), "the token")?;
         value.set_sensitive(true);
@@ -32,10 +32,11 @@ impl Client {
         Self::with(target, Options::clone(&self.options))
     }
 
-    /// Sends somebody else's request once, without our token, and gives the answer as it begins, whatever its status.
+    /// Forwards a request once, without this client's token. Returns the response with its body unread, whatever its
+    /// status.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] without an answer.
+    /// [`Error::Unreachable`] if there is no response.
     pub fn forward(
         &self,
         head: &http::request::Parts,

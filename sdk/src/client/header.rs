@@ -1,13 +1,13 @@
-//! Values that go into the header of a request.
+//! Validation of request header values.
 
 use reqwest::header::HeaderValue;
 
 use crate::error::Error;
 
-/// `value` for a header. The error says where it is wrong and never what it is.
+/// Converts `value` to a header value. The error gives the position of the invalid character, never the value.
 ///
 /// # Errors
-/// The value has a character that no header can carry.
+/// The value has a character that is not allowed in a header.
 pub fn header_value(value: &str, name: &str) -> Result<HeaderValue, Error> {
     let carried = |c: char| c == '\t' || c == ' ' || c.is_ascii_graphic();
     let place = value.chars().position(|c| !carried(c));
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_that_no_header_can_carry_is_not_shown() {
+    fn error_omits_the_invalid_value() {
         for (bad, place) in [("s.hunter\n2", "9 of 10"), ("s.hünter2", "4 of 9"), ("s.\u{1b}hunter2", "3 of 10")] {
             let error = header_value(bad, "the token from VAULT_TOKEN").unwrap_err().to_string();
             assert!(error.contains("the token from VAULT_TOKEN") && error.contains(place), "{error}");

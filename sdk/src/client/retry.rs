@@ -8,7 +8,7 @@ use keyward_model::{Id, OsEntropy};
 use crate::time::pause;
 use crate::{Error, Refusal};
 
-/// How often a write with an unknown outcome is retried, and after which delay: an election takes less.
+/// Maximum retries of a write with an unknown outcome, and the delay between them. An election takes less time.
 pub(super) const RETRIES_MAX: usize = 3;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -29,18 +29,19 @@ pub(super) fn write<T>(retries: usize, send: impl Fn(Option<&str>) -> Result<T, 
     }
 }
 
-/// Whether a server of ours says that it took a write and does not know whether it was done.
+/// Returns whether Keyward accepted the write but does not know whether it was applied.
 fn is_outcome_unknown(refusal: &Refusal) -> bool {
     refusal.status == 503 && refusal.errors.iter().any(|text| text.starts_with("it is not known whether this was done"))
 }
 
-/// Whether a server of ours says that it did nothing, since it remembers too many writes with an id.
+/// Returns whether Keyward rejected the write because it stores too many idempotency keys.
 fn is_full_of_ids(refusal: &Refusal) -> bool {
     let text = "too many writes with an Idempotency-Key are remembered";
     refusal.status == 503 && refusal.errors.iter().any(|error| error.starts_with(text))
 }
 
-/// Whether a refusal is about the id: that what it stands for was done, or that it stands for something else.
+/// Returns whether the error is about the idempotency key: its write was already applied, or the key belongs to another
+/// request.
 fn settles(refusal: &Refusal) -> bool {
     let done = || refusal.errors.iter().any(|text| text.contains("taken before"));
     refusal.status == 422 || (refusal.status == 409 && done())

@@ -12,10 +12,10 @@ use super::header::header_value;
 use crate::{Client, Error, Method, Request, Response};
 
 impl Client {
-    /// `POST /v1/<path>` with the backup in `file` and the `keys` that open it. It is sent once.
+    /// `POST /v1/<path>` with the backup in `file` and the `keys` that decrypt it. It is not retried.
     ///
     /// # Errors
-    /// As [`Client::put`]; the file cannot be read.
+    /// As [`Client::put`], or the file cannot be read.
     pub fn upload(
         &self,
         path: &str,

@@ -5,46 +5,46 @@ use std::fmt;
 use keyward_api::error::Problem;
 use serde_json::Value;
 
-/// An HTTP answer that is a refusal.
+/// An HTTP error response.
 #[derive(Clone, Debug)]
 pub struct Refusal {
     /// The HTTP status.
     pub status: u16,
-    /// The method we used.
+    /// The request method.
     pub method: &'static str,
     /// The path below `/v1/`, as policies write it.
     pub path: String,
-    /// The server's own words.
+    /// The server's error messages.
     pub errors: Vec<String>,
     /// Whether we sent a token.
     pub token: TokenSent,
-    /// `Location`, when the server points elsewhere.
+    /// The `Location` header of a redirect.
     pub location: Option<Box<str>>,
-    /// What a server of ours says beside its words.
+    /// Additional details that Keyward sends.
     pub details: Box<ErrorDetails>,
 }
 
 /// Whether a request carried a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenSent {
-    /// It did: one that was given with the command, or the one from this variable or file.
+    /// A token was sent. Holds the variable or file it came from, or `None` if it was passed to the command.
     Yes(Option<String>),
-    /// It did not.
+    /// No token was sent.
     No,
 }
 
-/// What is known of a refusal. All of it may be missing.
+/// Details of an error response. All are optional.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ErrorDetails {
     /// Its stable code, such as `GRANT_EXHAUSTED`.
     pub code: Option<String>,
-    /// What would help, such as `needs the purpose charge`.
+    /// A hint, such as `needs the purpose charge`.
     pub hint: Option<String>,
     /// The id of the decision, which `keyward authz explain` takes.
     pub decision: Option<String>,
-    /// Of a request about several things: the place and the code of each that was refused.
+    /// For a batch request, the index and error code of each rejected item.
     pub items: Vec<(usize, String)>,
-    /// Whether it came as a problem document.
+    /// Whether the response was a problem document.
     pub is_problem: bool,
 }
 
@@ -54,8 +54,8 @@ impl Refusal {
         self.details.code.as_deref() == Some(code)
     }
 
-    /// Whether the server does not know the token, whatever a policy says. What a policy denies, and only that, it wraps
-    /// into a list of one.
+    /// Returns whether the server rejected the token itself, regardless of policy. Only policy denials are wrapped in a
+    /// one-element error list ("1 error occurred").
     pub fn is_about_token(&self) -> bool {
         let says = |text: &str| self.errors.iter().any(|error| error.contains(text));
         let bare = says("permission denied") && !says("error occurred");

@@ -4,52 +4,52 @@ use std::fmt;
 
 use crate::Setting;
 
-/// An address that gave no HTTP answer.
+/// A request that got no HTTP response.
 #[derive(Clone, Debug)]
 pub struct Unreachable {
     /// The address that was tried.
     pub address: String,
     /// Where that address came from.
     pub origin: String,
-    /// What happened there.
+    /// The kind of failure.
     pub fault: Fault,
-    /// The authorities that its certificate was held against.
+    /// The CAs that the server's certificate was verified against.
     pub authority: Authority,
     /// The proxy that requests go through, if one was named.
     pub proxy: Option<Setting>,
 }
 
-/// Whom we believed, and whom to believe instead.
+/// The CA that was trusted, and the one to use instead.
 #[derive(Clone, Debug, Default)]
 pub struct Authority {
-    /// The file or folder that was looked at, with where its name came from; empty if nobody knows.
+    /// The CA file or directory that was used, with the origin of that setting; empty if unknown.
     pub looked_at: String,
-    /// The file that holds this server's authority, if it is known.
+    /// The file with this server's CA certificate, if known.
     pub to_use: Option<String>,
 }
 
-/// What happened instead of an HTTP answer.
+/// The kind of transport failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nobody listens.
+    /// The connection was refused.
     ConnectionRefused,
-    /// The name is not known.
+    /// The host name does not resolve.
     UnknownHost,
-    /// No answer in time.
+    /// The request timed out.
     Timeout,
-    /// There is no way to the machine, or it does not answer at all.
+    /// The host or network is unreachable.
     NoRoute,
-    /// The certificate is signed by nobody we know.
+    /// The certificate is signed by an unknown CA.
     UnknownAuthority,
     /// The certificate is for another name.
     WrongName,
-    /// The certificate's time is over, or has not come.
+    /// The certificate has expired or is not yet valid.
     Expired,
-    /// We spoke TLS and the port does not.
+    /// TLS was used on a port that does not support it.
     PlainHttpPort,
-    /// We spoke plain HTTP and the port answered in another language, most likely TLS.
+    /// Plain HTTP was used on a port that speaks another protocol, most likely TLS.
     NotHttp,
-    /// Anything else, in the words of the library.
+    /// Any other failure, with the library's message.
     Other(String),
 }
 
