@@ -119,12 +119,12 @@ impl Names {
         let mut lines = Vec::new();
         for clash in clashes {
             if matches!(clash, Clash::Policy(name) if name == "default") {
-                lines.push("`default` was changed both there and here".into());
+                lines.push("`default` was changed both in the snapshot and on this server".into());
                 continue;
             }
             let (problem, flag, name) = match clash {
                 Clash::Mount(path, why) => {
-                    (format!("{path} cannot stand at {}: {why}", self.path(path)), "mount", trim(path))
+                    (format!("{path} cannot be mounted at {}: {why}", self.path(path)), "mount", trim(path))
                 }
                 Clash::Policy(name) => {
                     (format!("another policy here is called `{}`", self.policy(name)), "policy", &**name)
@@ -173,11 +173,11 @@ impl Names {
             (true, name) => format!("auth/{}/", name.unwrap_or(trim(to))),
             (false, None) => format!("{}/", trim(to)),
             (false, Some(_)) => {
-                return Err(Error::Invalid(format!("{from} holds secrets, and cannot stand below auth/")));
+                return Err(Error::Invalid(format!("{from} is a secrets engine and cannot be mounted below auth/")));
             }
         };
         if ["sys/", "identity/", "cubbyhole/", "auth/token/"].contains(&from) {
-            return Err(Error::Invalid(format!("{from} cannot stand elsewhere")));
+            return Err(Error::Invalid(format!("{from} cannot be moved")));
         }
         if to.contains(['"', '\\', '*', '+', '{']) || to.contains(char::is_control) {
             return Err(Error::Invalid(format!("policies cannot name a mount at `{}`", printable(&to))));
@@ -204,7 +204,7 @@ fn pairs<'a>(flag: &str, given: &'a [String]) -> Result<Vec<(&'a str, &'a str)>,
     let pair = |text: &'a String| {
         let pair = text.split_once('=').map(|(from, to)| (from.trim(), to.trim()));
         pair.filter(|(from, to)| !trim(from).is_empty() && !trim(to).is_empty())
-            .ok_or_else(|| Error::Invalid(format!("{flag} takes the name there and the name here, as in {flag}=a=b")))
+            .ok_or_else(|| Error::Invalid(format!("{flag} takes the source name and the target name, as in {flag}=a=b")))
     };
     given.iter().map(pair).collect()
 }

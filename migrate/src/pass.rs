@@ -160,8 +160,8 @@ impl Pass<'_, '_> {
         self.reporter.progress("");
         self.reporter.report(&self.report.refusals());
         Err(Error::Blocked(
-            "policies, identities or revocation lists cannot be kept here, so the log-ins and tokens after them did not come\n\
-             without them somebody may have more rights than in the snapshot; remove the cause, or go on with -partial"
+            "policies, identities or revocation lists were rejected, so the logins and tokens after them were not imported\n\
+             without them a caller may have more permissions than in the snapshot; fix the cause, or continue with -partial"
                 .into(),
         ))
     }

@@ -93,7 +93,7 @@ impl<'a> Reader<'a> {
                 other.content.path.starts_with(&content.path) || content.path.starts_with(&other.content.path)
             };
             if let Some(other) = all.iter().find(nests) {
-                return Err(Error::Invalid(format!("{path} and {} cannot both stand at {}", other.path, content.path)));
+                return Err(Error::Invalid(format!("{path} and {} cannot both be mounted at {}", other.path, content.path)));
             }
             all.push(Mounted { there, path, content });
         }
@@ -189,11 +189,11 @@ impl<'a> Reader<'a> {
             }
             sink(match texts.remove(&policy.name) {
                 Some(_) if self.names.shares_policy(&policy.name) => {
-                    ImportItem::with(name, State::Stays("the policy that is here stands for it".into()))
+                    ImportItem::with(name, State::Stays("the existing policy is used instead".into()))
                 }
                 Some(text) => ImportItem::new(name, &text),
                 None if policy.kind != PolicyKind::Acl => {
-                    let why = "Keyward has no Sentinel, so what it refused is allowed here; write it as a rule";
+                    let why = "Keyward has no Sentinel, so requests that it denied are allowed here; write it as a rule";
                     ImportItem::with(name, State::Stays(why.into()))
                 }
                 None if policy.end.is_some() => ImportItem::with(name, State::Ended),

@@ -58,15 +58,15 @@ impl Topic {
     /// Returns the machine-readable name and the heading.
     fn names(self) -> (&'static str, &'static str) {
         match self {
-            Self::Stays => ("stays", "Stays behind:"),
-            Self::Refused => ("refused", "Cannot be kept here:"),
-            Self::Differs => ("differs", "Is different here:"),
-            Self::Removed => ("removed", "Is removed here:"),
-            Self::Kept => ("kept", "Stays as it is here:"),
+            Self::Stays => ("stays", "Not imported:"),
+            Self::Refused => ("refused", "Rejected:"),
+            Self::Differs => ("differs", "Behaves differently:"),
+            Self::Removed => ("removed", "Removed:"),
+            Self::Kept => ("kept", "Local state retained:"),
             Self::Outdated => {
-                ("outdated", "Its change cannot be kept here, so it is still as an earlier snapshot had it:")
+                ("outdated", "Update rejected; the state from an earlier snapshot remains:")
             }
-            Self::Conflict => ("conflict", "Stays as it is here, unless -replace=PATH names it:"),
+            Self::Conflict => ("conflict", "In conflict; not changed unless -replace=PATH names it:"),
         }
     }
 }
@@ -134,7 +134,7 @@ impl Report {
             // An application that migrated early renews its token on the target while it expires at the source.
             Outcome::Conflict if is_gone && sort == Sort::Token => {
                 outcome = Outcome::Kept;
-                remark(Topic::Kept, "ended there, and was renewed or used here; revoke it if it was revoked there");
+                remark(Topic::Kept, "no longer valid at the source, but renewed or used here; revoke it if it was revoked at the source");
             }
             Outcome::Conflict if !is_gone && matches!(sort, Sort::Token | Sort::SecretId) => {
                 outcome = Outcome::Kept;
@@ -195,9 +195,9 @@ impl Report {
     pub fn conclusion(&self, planned: &Self, took: Duration) -> String {
         let surprises = remarks(self.surprises(planned));
         let end = match (self.needs_attention(planned), self.changes_anything()) {
-            (true, _) => "but for what is named above".to_owned(),
+            (true, _) => "except for the items listed above".to_owned(),
             (false, true) => {
-                "applications can use this server now with the tokens and log-ins that they have".to_owned()
+                "applications can use this server now with their existing tokens and credentials".to_owned()
             }
             (false, false) => "nothing had changed".to_owned(),
         };

@@ -73,7 +73,7 @@ pub(super) fn follow(name: &str, text: &str, names: &Names) -> Result<String, Er
         return Ok(followed);
     }
     Err(Error::Blocked(printable(&format!(
-        "the policy `{name}` cannot follow a mount to its new path; nothing was changed\n\
+        "the policy `{name}` cannot be rewritten for a mount's new path; nothing was changed\n\
          write its paths in Vault in quotes and without escapes, or open the snapshot in a server where the mounts keep their paths"
     ))))
 }
@@ -149,7 +149,7 @@ pub(super) fn compare(reader: &Reader<'_>, known: &Known, report: &mut Report) -
             if said.insert((path.clone(), allowed_here)) {
                 let [allows, refuses] = if allowed_here { ["Keyward", "Vault"] } else { ["Vault", "Keyward"] };
                 let text = format!(
-                    "{allows} lets it list {path} and {refuses} does not; a rule for this very path decides alike in both"
+                    "{allows} lets it list {path} and {refuses} does not; a rule for this exact path behaves the same in both"
                 );
                 report.warn(&format!("sys/policies/acl/{}", names.join(" with ")), text);
             }

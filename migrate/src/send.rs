@@ -85,7 +85,7 @@ impl<'a> Sender<'a> {
     pub(super) fn new(client: Option<Client>, snapshot: &Snapshot, replace: &'a [String]) -> Result<Self, Error> {
         let system = snapshot.mounts().iter().filter(|mount| mount.kind == "system").map(|mount| &mount.uuid);
         let source = [&snapshot.about().cluster_id].into_iter().chain(system).find_map(|id| Id::from_uuid(id));
-        let source = source.ok_or(Error::Snapshot("the snapshot has no id of its cluster".into()))?;
+        let source = source.ok_or(Error::Snapshot("the snapshot has no cluster ID".into()))?;
         let replace = replace.iter().map(|path| (path.trim_start_matches('/'), Cell::new(false))).collect();
         Ok(Self { client, path: format!("sys/import/{}", source.to_uuid()), replace, dry_run: true })
     }
@@ -103,13 +103,13 @@ impl<'a> Sender<'a> {
         let Some(client) = &self.client else { return Ok(Known::default()) };
         let address = &client.target().address.value;
         let unknown =
-            || Error::Blocked(format!("{address} cannot take a snapshot of Vault\nis it a Keyward of this release?"));
+            || Error::Blocked(format!("{address} cannot import a Vault snapshot\nis it a Keyward of this release?"));
         match client.get(&self.path, &[]) {
             Ok(Some(response)) => data(&response),
             Ok(None) => Err(unknown()),
             Err(ClientError::Refused(refusal)) if refusal.status == 404 => Err(unknown()),
             Err(ClientError::Refused(refusal)) if refusal.status == 403 => Err(Error::Blocked(format!(
-                "{address} refuses: the token is missing, has ended, or may not open snapshots; nothing was changed\n\
+                "{address} denied the request: the token is missing, has expired, or may not import snapshots; nothing was changed\n\
                  log in with `keyward login`; the token needs: path \"sys/import/*\" {{ capabilities = [\"read\", \"update\", \"sudo\"] }}\n\
                  if an earlier run initialised this server, its output has the root token"
             ))),
@@ -260,5 +260,5 @@ fn size(values: &[(u64, Hidden)]) -> usize {
 }
 
 fn data<T: DeserializeOwned>(response: &Response) -> Result<T, Error> {
-    Ok(response.data().ok_or_else(|| ClientError::Unexpected("it is not that of an import".into()))?)
+    Ok(response.data().ok_or_else(|| ClientError::Unexpected("it is not an import response".into()))?)
 }

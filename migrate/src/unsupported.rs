@@ -18,7 +18,7 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
             let why = match (mount.tainted, room, &mount.kind) {
                 (true, ..) => "it was being removed or moved; take a later snapshot if it is needed".into(),
                 (_, "", kind) => format!("Keyward has no {kind} engine; keep a Vault or OpenBao for it"),
-                (_, _, kind) => format!("Keyward has no log-in by {kind}; give its users another method"),
+                (_, _, kind) => format!("Keyward has no {kind} auth method; give its users another method"),
             };
             report.leave(&format!("{room}{}", mount.path), why);
         }
@@ -27,14 +27,14 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
         let lease = lease?;
         let (path, _) = lease.id.rsplit_once('/').unwrap_or((&lease.id, ""));
         let why = format!(
-            "leases of {path}: nobody revokes their accounts; run `vault lease revoke -prefix {path}` before Vault stops, or remove them"
+            "leases of {path}: their accounts will not be revoked; run `vault lease revoke -prefix {path}` before Vault stops, or remove them"
         );
         report.leave(lease.account.as_deref().unwrap_or(&lease.id), why);
     }
     for quota in snapshot.quotas() {
         let quota = quota?;
         let why = match quota.kind.as_str() {
-            "rate-limit" => "a quota; write it anew if this server needs it",
+            "rate-limit" => "a quota; create it again if this server needs it",
             _ => "Keyward does not limit the number of leases",
         };
         report.leave(&format!("sys/quotas/{}/{}", quota.kind, quota.name), why.into());
@@ -42,7 +42,7 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
     for enforcement in snapshot.mfa_enforcements() {
         report.leave(
             &format!("identity/mfa/login-enforcement/{}", enforcement?.name),
-            "log-ins have no second factor here".into(),
+            "logins have no second factor here".into(),
         );
     }
     for consumer in snapshot.oidc_consumers() {
@@ -51,14 +51,14 @@ pub(super) fn report(reader: &Reader<'_>, report: &mut Report) -> Result<(), Err
     for device in snapshot.audit_devices()? {
         report.leave(
             &format!("sys/audit/{}", device.path),
-            "Keyward always keeps an audit; `audit.stream` sends it on".into(),
+            "Keyward always writes an audit log; `audit.stream` forwards it".into(),
         );
     }
     let cubbyholes = reader.seen.borrow().cubbyholes;
     if cubbyholes > 0 {
         report
-            .leave("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) end with the old server"));
+            .leave("cubbyhole/", format!("entries in the cubbyholes of tokens ({cubbyholes}) are not imported"));
     }
-    report.leave("batch tokens", "no snapshot has them; whoever holds one logs in again".into());
+    report.leave("batch tokens", "snapshots do not contain them; their holders must log in again".into());
     Ok(())
 }

@@ -96,7 +96,7 @@ impl Client {
         }
         if let Some(name) = options.server_name.as_ref().filter(|_| base.scheme() == "https") {
             if options.proxy.is_some() {
-                return Err(Error::Invalid(format!("{} does not go together with a proxy", name.origin)));
+                return Err(Error::Invalid(format!("{} cannot be combined with a proxy", name.origin)));
             }
             let (host, found) = (authority_of(&base), resolve(&base));
             let found = found.ok_or_else(|| {

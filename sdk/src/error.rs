@@ -28,7 +28,7 @@ pub enum Error {
     #[error("{0}")]
     NotFound(String, Option<String>),
     /// The response is not one that a server of this API sends.
-    #[error("unexpected answer: {0}")]
+    #[error("unexpected response: {0}")]
     Unexpected(String),
 }
 

@@ -79,7 +79,7 @@ impl SecretPath {
         match self.engine {
             Engine::V2 => Ok(self),
             Engine::V1 => Err(Error::Invalid(format!(
-                "the mount `{}/` keeps no versions; `keyward kv enable-versioning {}` gives it them",
+                "the mount `{}/` is not versioned; `keyward kv enable-versioning {}` enables versioning",
                 self.mount, self.mount
             ))),
         }

@@ -9,7 +9,7 @@ use super::{Reader, Sink};
 use crate::error::Error;
 use crate::item::{ImportItem, State};
 
-const NO_METHOD: &str = "the log-in method of the alias stays behind";
+const NO_METHOD: &str = "the auth method of the alias is not imported";
 
 impl Reader<'_> {
     /// Reads entities, aliases, groups and memberships.
@@ -58,7 +58,7 @@ impl Reader<'_> {
     fn group(&self, group: &Group) -> ImportItem {
         let alias = group.alias.as_ref().and_then(|alias| Some((alias.id.clone(), self.alias(&group.id, alias)?)));
         let note = (group.alias.is_some() && alias.is_none())
-            .then(|| format!("{NO_METHOD}, so no log-in changes its members"));
+            .then(|| format!("{NO_METHOD}, so logins do not change its members"));
         let content = content::Group {
             name: group.name.clone(),
             external: group.external,

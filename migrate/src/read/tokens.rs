@@ -66,11 +66,11 @@ impl Reader<'_> {
 
     fn why_it_stays(&self, token: &Token) -> Option<&'static str> {
         if token.wrapping {
-            Some("a wrapped answer ends with the old server; unwrap it there, or ask for it anew")
+            Some("wrapped responses are not imported; unwrap it on the old server, or request it again")
         } else if token.inline_policy.is_some() || token.no_identity_policies || token.accessor.is_empty() {
-            Some("Vault made this token for an engine of its own")
+            Some("Vault created this token for one of its own engines")
         } else if token.policies.iter().any(|name| name == "root") && !self.options.root_tokens {
-            Some("a root token stays behind; -root-tokens brings it")
+            Some("root tokens are imported only with -root-tokens")
         } else {
             None
         }
@@ -114,7 +114,7 @@ impl Reader<'_> {
             renewable: lease.is_some_and(|lease| lease.renewable) && !is_stranded,
         };
         let note =
-            is_stranded.then(|| "it works until its end, and cannot be renewed: its log-in method stays behind".into());
+            is_stranded.then(|| "it is valid until it expires, but cannot be renewed: its auth method is not imported".into());
         ImportItem::new(name, &content).noting(note)
     }
 }

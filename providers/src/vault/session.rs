@@ -121,7 +121,7 @@ impl Sessions {
 
     /// Records that the store rejected a newly created session, so another login would not help.
     pub(super) fn refuse(&self, session: &Arc<Session>) -> Fault {
-        let fault = Fault::Forbidden("it does not take the token that it gave, perhaps because of where it comes from");
+        let fault = Fault::Forbidden("it rejects the token that it issued, perhaps because of the client address");
         self.forget(session);
         // A concurrent login will hit the same rejection.
         if let Ok(mut turn) = self.turn.try_lock() {
@@ -184,7 +184,7 @@ impl Sessions {
             begun
         });
         match timeout_at(until, begun).await {
-            Ok(begun) => begun.unwrap_or(Err(Fault::Unavailable("the log-in was broken off"))),
+            Ok(begun) => begun.unwrap_or(Err(Fault::Unavailable("the login was aborted"))),
             Err(_) => Err(Fault::Unavailable(Outage::Slow.text())),
         }
     }
@@ -211,7 +211,7 @@ impl Sessions {
                     }
                     StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => {
                         Err(Fault::Forbidden(
-                            "the role_id or the secret_id is wrong or has ended, or AppRole is mounted elsewhere",
+                            "the role_id or the secret_id is wrong or has expired, or AppRole is mounted elsewhere",
                         ))
                     }
                     _ => Err(answer::refusal(&answer)),
@@ -232,7 +232,7 @@ impl Sessions {
         let request = self.wire.request(Method::GET, "/v1/auth/token/lookup-self".to_owned(), LOGIN_MAX);
         let answer = self.wire.send(request, Some(&header)).await?;
         if answer::is_dead_token(&answer) {
-            return Err(Fault::Forbidden("the token has ended, or the store does not know it"));
+            return Err(Fault::Forbidden("the token has expired or is unknown to the store"));
         }
         let (ttl, renewable) = match answer.status {
             StatusCode::OK => {
@@ -275,7 +275,7 @@ impl Sessions {
     fn session(&self, body: &SecretBytes) -> Result<Session, Fault> {
         let auth = answer::parse::<Envelope<serde::de::IgnoredAny>>(body)?.auth;
         let Auth { client_token, lease_duration, renewable } =
-            auth.ok_or_else(|| Fault::Protocol("a log-in without a token".into()))?;
+            auth.ok_or_else(|| Fault::Protocol("a login response without a token".into()))?;
         Ok(self.lasting(header(SecretBytes::new(client_token.into_bytes()))?, lease_duration, renewable))
     }
 
@@ -302,7 +302,7 @@ impl Session {
 /// Builds a sensitive header value that is zeroed when its last clone is dropped.
 fn header(token: SecretBytes) -> Result<HeaderValue, Fault> {
     let mut header = HeaderValue::from_maybe_shared(keyward_outbound::shared(token))
-        .map_err(|_| Fault::Forbidden("no header can carry the token"))?;
+        .map_err(|_| Fault::Forbidden("the token is not a valid header value"))?;
     header.set_sensitive(true);
     Ok(header)
 }
@@ -316,6 +316,6 @@ fn login_body(role_id: &str, secret_id: &Secret<String>) -> Result<SecretBytes, 
     // Allocate for the worst case, so that reallocation leaves no copies of the secret.
     let mut body = SecretBytes::new(Vec::with_capacity(64 + 6 * (role_id.len() + secret_id.expose().len())));
     serde_json::to_writer(body.expose_mut(), &Body { role_id, secret_id: secret_id.expose() })
-        .map_err(|_| Fault::Invalid("the role_id and the secret_id are texts".into()))?;
+        .map_err(|_| Fault::Invalid("the role_id and the secret_id must be strings".into()))?;
     Ok(body)
 }

@@ -52,7 +52,7 @@ pub(super) fn resolve(base: &Url) -> Option<Vec<SocketAddr>> {
 
 /// Replaces the URL's host with the name expected in the server's certificate.
 pub(super) fn set_name(base: &mut Url, name: &Setting) -> Result<(), Error> {
-    let bad = || Error::Invalid(format!("`{}` must be a host's name, not `{}`", name.origin, name.value));
+    let bad = || Error::Invalid(format!("`{}` must be a host name, not `{}`", name.origin, name.value));
     if name.value.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok() {
         return Err(bad());
     }

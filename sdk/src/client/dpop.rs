@@ -67,11 +67,11 @@ impl DpopSigner {
             Ok(())
         };
         carry("authorization", &format!("DPoP {token}"), "the token")?;
-        carry("dpop", &proof.map_err(|error| unusable(&error))?, "the proof of our key")?;
+        carry("dpop", &proof.map_err(|error| unusable(&error))?, "the DPoP proof")?;
         Ok(headers)
     }
 }
 
 fn unusable(error: &KeyError) -> Error {
-    Error::Local(format!("cannot prove the sender's key: {error}"))
+    Error::Local(format!("cannot create a DPoP proof: {error}"))
 }

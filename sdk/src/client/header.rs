@@ -15,7 +15,7 @@ pub fn header_value(value: &str, name: &str) -> Result<HeaderValue, Error> {
         let place = place.map_or(0, |place| place + 1);
         let length = value.chars().count();
         Error::Invalid(format!(
-            "{name} cannot be sent: its character {place} of {length} is a line end, a control character or no ASCII; \
+            "{name} cannot be sent: its character {place} of {length} is a line break, a control character or not ASCII; \
              copy it again"
         ))
     })

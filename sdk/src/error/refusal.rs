@@ -65,7 +65,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the server answers {} to `{}`: {}", self.status, self.path, self.errors.join("; "))
+        write!(f, "the server responded {} to `{}`: {}", self.status, self.path, self.errors.join("; "))
     }
 }
 

@@ -66,21 +66,21 @@ impl fmt::Display for Unreachable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = &self.address;
         if let Some(proxy) = self.suspected_proxy() {
-            return write!(f, "no answer from {address} through the proxy {}", proxy.value);
+            return write!(f, "no response from {address} through the proxy {}", proxy.value);
         }
         match &self.fault {
-            Fault::ConnectionRefused => write!(f, "nothing answers at {address}: connection refused"),
+            Fault::ConnectionRefused => write!(f, "cannot connect to {address}: connection refused"),
             Fault::UnknownHost => write!(f, "cannot find the host of {address}"),
-            Fault::Timeout => write!(f, "{address} gave no answer in time"),
-            Fault::NoRoute => write!(f, "there is no way to the machine of {address}"),
+            Fault::Timeout => write!(f, "{address} did not respond in time"),
+            Fault::NoRoute => write!(f, "no route to the host of {address}"),
             Fault::UnknownAuthority => {
-                write!(f, "the certificate of {address} is signed by an authority that is not known here")
+                write!(f, "the certificate of {address} is signed by an unknown authority")
             }
             Fault::WrongName => write!(f, "the certificate of {address} is for another name"),
             Fault::Expired => write!(f, "the certificate of {address} is not valid at this time"),
             Fault::PlainHttpPort => write!(f, "{address} does not speak TLS"),
             Fault::NotHttp => write!(f, "{address} does not speak plain HTTP"),
-            Fault::Other(text) => write!(f, "no answer from {address}: {text}"),
+            Fault::Other(text) => write!(f, "no response from {address}: {text}"),
         }
     }
 }
