@@ -9,11 +9,13 @@ use super::{Reader, Sink};
 use crate::error::Error;
 use crate::item::{ImportItem, State};
 
-const NO_METHOD: &str = "the log-in method of the alias stays behind";
+const NO_METHOD: &str = "the auth method of the alias is not imported";
 
 impl Reader<'_> {
+    /// Reads entities, aliases, groups and memberships.
+    ///
     /// # Errors
-    /// What `sink` refuses; one cannot be read, and it may be disabled or have a policy that denies.
+    /// `sink` fails, or an entry cannot be read: it might be disabled or have a deny policy.
     pub(in super::super) fn identity(&self, sink: Sink<'_>) -> Result<(), Error> {
         let mut known = HashSet::new();
         for entity in self.snapshot.entities() {
@@ -56,7 +58,7 @@ impl Reader<'_> {
     fn group(&self, group: &Group) -> ImportItem {
         let alias = group.alias.as_ref().and_then(|alias| Some((alias.id.clone(), self.alias(&group.id, alias)?)));
         let note = (group.alias.is_some() && alias.is_none())
-            .then(|| format!("{NO_METHOD}, so no log-in changes its members"));
+            .then(|| format!("{NO_METHOD}, so logins do not change its members"));
         let content = content::Group {
             name: group.name.clone(),
             external: group.external,
@@ -68,7 +70,7 @@ impl Reader<'_> {
         ImportItem::new(format!("identity/group/id/{}", group.id), &content).noting(note)
     }
 
-    /// `None` if its method does not come.
+    /// Converts an alias. Returns `None` if its auth method is not imported.
     fn alias(&self, owner: &str, alias: &Alias) -> Option<content::Alias> {
         let method = self.snapshot.auth_mounts().iter().find(|mount| mount.accessor == alias.mount_accessor)?;
         let mount =

@@ -10,19 +10,21 @@ use super::{Reader, Sink, or_unreadable, signed};
 use crate::error::Error;
 use crate::item::{ImportItem, State};
 
-/// What a token has from those above it.
+/// State that a token inherits from its ancestors.
 #[derive(Clone, Copy, Default)]
 struct Above<'a> {
-    /// The nearest one that comes.
+    /// The nearest imported ancestor.
     parent: Option<&'a str>,
-    /// The first end of those that stay behind, which no longer take their children along.
+    /// The earliest expiry among skipped ancestors, whose expiry will no longer revoke their children.
     end: Option<Timestamp>,
     ended: bool,
 }
 
 impl Reader<'_> {
+    /// Reads the service tokens.
+    ///
     /// # Errors
-    /// What `sink` refuses.
+    /// `sink` fails.
     pub(in super::super) fn tokens(&self, sink: Sink<'_>) -> Result<(), Error> {
         let mut tokens = Vec::new();
         for token in self.snapshot.tokens() {
@@ -35,7 +37,7 @@ impl Reader<'_> {
             tokens.iter().map(|token| (&**token.id.expose(), Vec::new())).collect();
         let mut next = Vec::new();
         for token in &tokens {
-            // Vault serves a token whose parent has no entry any more.
+            // Vault accepts a token whose parent entry no longer exists.
             match token.parent.as_ref().and_then(|parent| children.get_mut(&**parent.expose())) {
                 Some(family) => family.push(token),
                 None => next.push((token, Above::default())),
@@ -64,11 +66,11 @@ impl Reader<'_> {
 
     fn why_it_stays(&self, token: &Token) -> Option<&'static str> {
         if token.wrapping {
-            Some("a wrapped answer ends with the old server; unwrap it there, or ask for it anew")
+            Some("wrapped responses are not imported; unwrap it on the old server, or request it again")
         } else if token.inline_policy.is_some() || token.no_identity_policies || token.accessor.is_empty() {
-            Some("Vault made this token for an engine of its own")
+            Some("Vault created this token for one of its own engines")
         } else if token.policies.iter().any(|name| name == "root") && !self.options.root_tokens {
-            Some("a root token stays behind; -root-tokens brings it")
+            Some("root tokens are imported only with -root-tokens")
         } else {
             None
         }
@@ -112,7 +114,7 @@ impl Reader<'_> {
             renewable: lease.is_some_and(|lease| lease.renewable) && !is_stranded,
         };
         let note =
-            is_stranded.then(|| "it works until its end, and cannot be renewed: its log-in method stays behind".into());
+            is_stranded.then(|| "it is valid until it expires, but cannot be renewed: its auth method is not imported".into());
         ImportItem::new(name, &content).noting(note)
     }
 }
