@@ -17,6 +17,9 @@ pub struct Auth {
     /// The token's accessor.
     #[serde(deserialize_with = "lenient")]
     pub accessor: Option<String>,
+    /// The ID of the entity; empty if the token has none.
+    #[serde(deserialize_with = "lenient")]
+    pub entity_id: Option<String>,
     /// The names of its policies.
     #[serde(deserialize_with = "lenient")]
     pub policies: Option<Vec<String>>,

@@ -5,15 +5,19 @@
 //! `#[serde(default)]` on the struct and `#[serde(deserialize_with = "lenient")]` on each field. Use `Option` where absence
 //! matters, and [`Hidden`] or [`SecretData`] for secrets. The messages of [`import`] are Keyward's own, and strict.
 
+pub mod audit;
 pub mod auth;
 pub mod backup;
+pub mod cluster;
 pub mod envelope;
 pub mod error;
 pub mod events;
 pub mod import;
 pub mod kv;
+pub mod migration;
 pub mod mounts;
 pub mod renewal;
+pub mod seals;
 pub mod status;
 pub mod token;
 pub mod transit;

@@ -51,8 +51,9 @@ pub(crate) mod responder;
 use std::num::NonZero;
 use std::time::Duration;
 
+use keyward_api::mounts::{MOUNT_LOOKUP, MountInfo};
 use keyward_sdk::Client;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::bare::Bare;
 use self::endpoint::Endpoint;
@@ -345,8 +346,8 @@ fn cores() -> usize {
 
 /// One polite request through the ordinary client: whatever is wrong is explained as everywhere else.
 fn check_mount(client: &Client, mount: &str) -> Result<(), CliError> {
-    let answer = client.get(&format!("sys/internal/ui/mounts/{mount}"), &[])?.map_or(Value::Null, |answer| answer.body);
-    if answer["data"]["options"]["version"] == "2" {
+    let info = client.get(&format!("{MOUNT_LOOKUP}{mount}"), &[])?.and_then(|response| response.data::<MountInfo>());
+    if info.is_some_and(|info| info.options.is_kv2()) {
         return Ok(());
     }
     Err(CliError::Usage(format!("`{mount}/` is no kv mount of version 2; name one with --mount")))

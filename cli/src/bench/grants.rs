@@ -1,7 +1,9 @@
 //! Grants to read by, made before a run.
 
+use keyward_api::Hidden;
 use keyward_model::{Secret, SecretUri, secret_uri::Form};
 use keyward_sdk::Client;
+use serde::Deserialize;
 use serde_json::json;
 
 use crate::error::CliError;
@@ -38,10 +40,15 @@ pub(crate) fn make(
             uri.map_err(|_| CliError::Usage("--mount and --prefix must be the names of a URI".into()))?.to_string();
         let max_uses = counts.then_some(USES_MAX);
         let wanted = json!({ "uri": uri, "purpose": "bench", "ttl_seconds": 3600, "max_uses": max_uses });
-        let answer = client.post("grants", &wanted)?.body;
-        let handle =
-            answer["handle"].as_str().ok_or_else(|| CliError::Unexpected("a grant without a handle".into()))?;
-        Ok(Grant { uri, handle: Secret::new(handle.to_owned()), counts })
+        let created: Created = client.post("grants", &wanted)?.decode();
+        let handle = created.handle.ok_or_else(|| CliError::Unexpected("a grant without a handle".into()))?;
+        Ok(Grant { uri, handle: handle.0, counts })
     };
     (0..GRANTS).map(make).collect()
+}
+
+/// The response to `POST grants`.
+#[derive(Default, Deserialize)]
+struct Created {
+    handle: Option<Hidden>,
 }

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_api::Envelope;
+use keyward_api::auth::NewSecretId;
 use keyward_model::SystemClock;
 use keyward_model::{Clock as _, Secret};
-use keyward_sdk::Client;
+use keyward_sdk::{Client, Response};
 use rcgen::{KeyPair, SigningKey as _};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::error::CliError;
@@ -68,8 +71,8 @@ impl<'a> Mount<'a> {
             Method::Jwt | Method::Kubernetes => self.jwts(callers, role),
         }?;
         for body in bodies.iter().take(callers) {
-            let answer = self.post("login", body)?;
-            self.entities.extend(answer["auth"]["entity_id"].as_str().filter(|id| !id.is_empty()).map(str::to_owned));
+            let auth = self.post("login", body)?.decode::<Envelope<()>>().auth;
+            self.entities.extend(auth.and_then(|auth| auth.entity_id).filter(|id| !id.is_empty()));
         }
         self.credentials = bodies.iter().map(|body| Secret::new(body.to_string())).collect();
         Ok(())
@@ -87,8 +90,8 @@ impl<'a> Mount<'a> {
         Ok(())
     }
 
-    fn post(&self, path: &str, body: &Value) -> Result<Value, CliError> {
-        Ok(self.client.post(&format!("auth/{}/{path}", self.path), body)?.body)
+    fn post(&self, path: &str, body: &Value) -> Result<Response, CliError> {
+        Ok(self.client.post(&format!("auth/{}/{path}", self.path), body)?)
     }
 
     /// A role for one caller, and its credentials.
@@ -98,7 +101,7 @@ impl<'a> Mount<'a> {
         role["secret_id_ttl"] = json!(TTL_S);
         self.post(&format!("role/{name}"), &role)?;
         let made = self.post(&format!("role/{name}/secret-id"), &json!({}))?;
-        Ok(json!({"role_id": role["role_id"], "secret_id": made["data"]["secret_id"]}))
+        Ok(json!({"role_id": role["role_id"], "secret_id": made.data::<NewSecretId>().and_then(|made| made.secret_id)}))
     }
 
     /// One role for all callers, and their tokens: RS256 with 2048 bits, as Kubernetes and GitHub sign.
@@ -134,7 +137,7 @@ impl<'a> Mount<'a> {
         });
         self.post("config", &config)?;
         let stored = self.client.get(&format!("auth/{}/config", self.path), &[])?;
-        if stored.is_some_and(|stored| stored.body["data"]["local_validation"] == true) {
+        if stored.and_then(|stored| stored.data::<KubernetesConfig>()).is_some_and(|stored| stored.local_validation) {
             return Ok(());
         }
         Err(CliError::Usage(
@@ -161,4 +164,10 @@ fn claims(caller: usize, number: usize, now_s: i64) -> String {
 
 fn uuid(number: usize) -> String {
     format!("00000000-0000-4000-8000-{number:012x}")
+}
+
+/// The `data` of `GET auth/<mount>/config` for the Kubernetes auth method.
+#[derive(Deserialize)]
+struct KubernetesConfig {
+    local_validation: bool,
 }

@@ -10,6 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use keyward_api::audit::StreamHead;
 use keyward_audit::SignedHead;
 use keyward_audit::verify::{Expected, FindingKind, Head, Report, verify};
 use serde_json::Value;
@@ -98,7 +99,7 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<Report, CliError> 
     if arguments.cluster {
         let kept = of_cluster(session)?;
         for line in texts(&kept) {
-            heads.push(head(line).ok_or_else(|| CliError::Unexpected("a head is not what its node signed".into()))?);
+            heads.push(head(&line).ok_or_else(|| CliError::Unexpected("a head is not what its node signed".into()))?);
         }
     }
     let expected = Expected { stream: arguments.stream.clone(), keys, heads };
@@ -121,8 +122,8 @@ fn of_cluster(session: &mut Session) -> Result<Value, CliError> {
 }
 
 /// The heads as their nodes signed them.
-fn texts(heads: &Value) -> impl Iterator<Item = &str> {
-    heads.as_array().into_iter().flatten().filter_map(|head| head["checkpoint"].as_str())
+fn texts(heads: &Value) -> impl Iterator<Item = String> + use<> {
+    keyward_api::decode::<Vec<StreamHead>>(heads).into_iter().filter_map(|head| head.checkpoint)
 }
 
 fn show_heads(session: &mut Session) -> Result<(), CliError> {

@@ -1,10 +1,15 @@
 //! `audit list`: where requests are recorded.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
+use keyward_api::audit::Device;
 use keyward_sdk::{Error, Refusal};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::Session;
+use super::operator::read_data;
+use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
 use crate::output::{Format, cell};
 
@@ -25,30 +30,30 @@ pub(crate) struct List {
 /// Refused.
 pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     let client = session.client()?;
-    let devices = match client.get("sys/audit", &[]) {
-        Ok(answer) => answer.map(|answer| answer.body["data"].clone()),
+    let found = match read_data::<BTreeMap<String, Device>>(&client, "sys/audit") {
+        Ok(found) => found,
         Err(Error::Refused(Refusal { status: 404 | 405, .. })) => None,
         Err(other) => return Err(other.into()),
     };
-    let is_own = devices.as_ref().is_none_or(|devices| devices["audit/"]["description"] == OWN);
-    let devices = devices.unwrap_or_else(
-        || json!({"audit/": {"type": "file", "description": OWN, "local": true, "options": {}, "path": "audit/"}}),
-    );
+    let (devices, document) = found.unwrap_or_else(|| {
+        let own =
+            json!({"audit/": {"type": "file", "description": OWN, "local": true, "options": {}, "path": "audit/"}});
+        (keyward_api::decode(&own), own)
+    });
+    let is_own = devices.get("audit/").is_some_and(|device| device.description.as_deref() == Some(OWN));
     let rows: Vec<_> = devices
-        .as_object()
-        .into_iter()
-        .flatten()
+        .iter()
         .map(|(path, device)| {
-            let mut row = vec![path.clone(), cell(&device["type"]), cell(&device["description"])];
+            let mut row = vec![path.clone(), cell_of(&device.kind), cell_of(&device.description)];
             if arguments.detailed {
-                row.push(if device["local"] == json!(true) { "local" } else { "replicated" }.to_owned());
-                row.push(options(&device["options"]));
+                row.push(if device.local { "local" } else { "replicated" }.to_owned());
+                row.push(options(&device.options));
             }
             row
         })
         .collect();
     let headers = ["Path", "Type", "Description", "Replication", "Options"];
-    session.output.rows(&devices, &headers[..if arguments.detailed { 5 } else { 3 }], &rows)?;
+    session.output.rows(&document, &headers[..if arguments.detailed { 5 } else { 3 }], &rows)?;
     if is_own && session.output.format() == Format::Table {
         let here = session.env.local_server_at(client.base()).and_then(|server| server.data);
         let here = here.map(|data| data.join("audit")).filter(|folder| folder.is_dir());
@@ -61,7 +66,6 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
     Ok(())
 }
 
-fn options(options: &Value) -> String {
-    let options = options.as_object().into_iter().flatten();
-    options.map(|(name, value)| format!("{name}={}", cell(value))).collect::<Vec<_>>().join(" ")
+fn options(options: &Map<String, Value>) -> String {
+    options.iter().map(|(name, value)| format!("{name}={}", cell(value))).collect::<Vec<_>>().join(" ")
 }

@@ -82,5 +82,7 @@ fn judge(survey: &Survey, report: &mut Report) {
         node::check(node, report);
     }
     cluster::check(survey, report);
-    backups::check(&survey.backups, report);
+    if let Some(status) = &survey.backups {
+        backups::check(status, report);
+    }
 }

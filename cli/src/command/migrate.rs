@@ -6,14 +6,17 @@ mod open;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use keyward_api::migration::{MigrationPlan, MigrationStatus};
 use keyward_sdk::Client;
 use keyward_sdk::time::pause;
 use serde_json::{Value, json};
 
+use super::operator::{read_data, split_data};
 use super::{Session, trim};
+use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
 use crate::input;
-use crate::output::{cell, duration};
+use crate::output::duration;
 
 /// How often the server is asked how far it is.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
@@ -98,8 +101,8 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     };
     let mount = trim(mount);
     client.post(&path(mount), &json!({ "step": step }))?;
-    let state = follow(session, &client, mount)?;
-    conclude(session, step, mount, &state)
+    let (state, document) = follow(session, &client, mount)?;
+    conclude(session, step, mount, &state, &document)
 }
 
 fn path(mount: &str) -> String {
@@ -107,24 +110,23 @@ fn path(mount: &str) -> String {
 }
 
 /// Shows how far the server is, until it is done.
-fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<Value, CliError> {
-    let (began, mut trouble) = (Instant::now(), Value::Null);
+fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(MigrationStatus, Value), CliError> {
+    let (began, mut trouble) = (Instant::now(), None);
     loop {
-        let found = client.get(&path(mount), &[])?;
-        let state = found.map_or(Value::Null, |answer| answer.body["data"].clone());
-        let doing = match state["state"].as_str().unwrap_or_default() {
+        let (state, document) = read_data::<MigrationStatus>(client, &path(mount))?.unwrap_or_default();
+        let doing = match state.state.as_deref().unwrap_or_default() {
             "copying" => "copied",
             "verifying" => "compared",
             "switching" => "looked at",
             "returning" | "cancelling" | "finishing" => "",
             _ => {
                 session.output.progress("");
-                return Ok(state);
+                return Ok((state, document));
             }
         };
-        if state["trouble"] != trouble {
-            trouble = state["trouble"].clone();
-            if let Some(why) = trouble.as_str() {
+        if state.trouble != trouble {
+            trouble.clone_from(&state.trouble);
+            if let Some(why) = &trouble {
                 session.output.progress("");
                 session.output.hint(&format!("it waits, and tries again every second: {why}"));
             }
@@ -132,33 +134,35 @@ fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<Value, 
         let took = duration(began.elapsed().as_secs());
         session.output.progress(&match doing {
             "" => format!("at work for {took}"),
-            doing => format!("{doing} {} secrets, {} versions, in {took}", state["secrets"], state["versions"]),
+            doing => {
+                format!("{doing} {} secrets, {} versions, in {took}", number(state.secrets), number(state.versions))
+            }
         });
         pause(LOOK_AGAIN_AFTER);
     }
 }
 
 /// Says what came of it, and what comes next.
-fn conclude(session: &mut Session, step: &str, mount: &str, state: &Value) -> Result<(), CliError> {
-    let notes: Vec<_> = state["notes"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|note| vec![cell(&note["path"]), cell(&note["what"])])
-        .collect();
-    let count = |name: &str| state[name].as_u64().unwrap_or_default();
-    let (secrets, versions, more) = (count("secrets"), count("versions"), count("notes_in_all"));
+fn conclude(
+    session: &mut Session,
+    step: &str,
+    mount: &str,
+    state: &MigrationStatus,
+    document: &Value,
+) -> Result<(), CliError> {
+    let notes: Vec<_> = state.notes.iter().map(|note| vec![cell_of(&note.path), cell_of(&note.what)]).collect();
+    let [secrets, versions, more] = [state.secrets, state.versions, state.notes_in_all].map(Option::unwrap_or_default);
     if !notes.is_empty() {
-        session.output.rows(&state["notes"], &["Secret", "What"], &notes)?;
+        session.output.rows(&document["notes"], &["Secret", "What"], &notes)?;
         if more > notes.len() as u64 {
             session.output.hint(&format!("and {} more", more - notes.len() as u64));
         }
     }
-    let is = |wanted: &str| state["state"] == wanted;
+    let is = |wanted: &str| state.state.as_deref() == Some(wanted);
     let text = match step {
         "copy" if is("copied") => format!(
             "{mount}/ is copied; secrets: {secrets}, versions: {versions}, secrets new or changed: {}\nnext: keyward migrate verify {mount}",
-            count("copied")
+            state.copied.unwrap_or_default()
         ),
         "verify" if is("verified") && more == 0 => format!(
             "the copy of {mount}/ equals the store; secrets compared: {secrets}\nnext: keyward migrate switch {mount}"
@@ -188,7 +192,7 @@ fn conclude(session: &mut Session, step: &str, mount: &str, state: &Value) -> Re
             format!("{mount}/ stays here; Keyward has forgotten how to reach the store, which can be shut down")
         }
         _ => {
-            let state = cell(&state["state"]);
+            let state = cell_of(&state.state);
             return Err(CliError::Unexpected(format!("somebody else began another step: {mount}/ is `{state}` now")));
         }
     };
@@ -204,17 +208,15 @@ fn size(bytes: u64) -> String {
 }
 
 fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliError> {
-    let plan = client.post(&path(mount), &json!({ "step": "plan" }))?.body["data"].clone();
-    let texts = |name: &str| -> Vec<String> { plan[name].as_array().into_iter().flatten().map(cell).collect() };
-    let more = if plan["complete"] == json!(true) { "" } else { "more than " };
-    let (stay, lacking) = (texts("stay_behind"), texts("lacking"));
+    let (plan, document) = split_data::<MigrationPlan>(client.post(&path(mount), &json!({ "step": "plan" }))?);
+    let more = if plan.complete { "" } else { "more than " };
+    let [stay, lacking] = [&plan.stay_behind, &plan.lacking].map(|list| list.iter().map(cell_of).collect::<Vec<_>>());
     let mut facts = vec![
-        ("Secrets", format!("{more}{}", plan["secrets"])),
-        ("Versions", format!("about {}", plan["versions"])),
-        ("Size", format!("about {}", size(plan["bytes"].as_u64().unwrap_or_default()))),
+        ("Secrets", format!("{more}{}", number(plan.secrets))),
+        ("Versions", format!("about {}", number(plan.versions))),
+        ("Size", format!("about {}", size(plan.bytes.unwrap_or_default()))),
     ];
-    if plan["deleted_versions"].as_u64().is_some_and(|count| count > 0) {
-        let count = &plan["deleted_versions"];
+    if let Some(count @ 1..) = plan.deleted_versions {
         facts.push((
             "Stay behind",
             format!("values of deleted versions, about {count}, unless they are undeleted first"),
@@ -226,7 +228,7 @@ fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliEr
     if !lacking.is_empty() {
         facts.push(("Keyward lacks", lacking.join(", ")));
     }
-    session.output.facts(&plan, &facts)?;
+    session.output.facts(&document, &facts)?;
     let next = if lacking.is_empty() {
         format!("next: keyward migrate copy {mount}")
     } else {

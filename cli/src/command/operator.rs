@@ -2,6 +2,8 @@
 
 pub(super) mod init;
 
+pub(crate) mod cells;
+
 mod unseal;
 
 mod generate_root;
@@ -27,12 +29,15 @@ mod rehearse;
 mod destination;
 
 use clap::Subcommand;
-use keyward_sdk::{Error, Refusal};
+use keyward_api::seals::KeyStatus;
+use keyward_api::status::SealStatus;
+use keyward_sdk::{Client, Error, Refusal, Response};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Session;
+use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
-use crate::output::cell;
 
 /// What to do with the server.
 #[derive(Subcommand, Debug)]
@@ -124,9 +129,30 @@ fn rotate(session: &mut Session) -> Result<(), CliError> {
 }
 
 fn key_status(session: &mut Session) -> Result<(), CliError> {
-    let answer = session.client()?.plain().get("sys/key-status", &[])?.map_or(Value::Null, |answer| answer.body);
-    let data = &answer["data"];
-    let rows = [("Key Term", "term"), ("Install Time", "install_time"), ("Encryption Count", "encryptions")]
-        .map(|(label, name)| vec![label.to_owned(), cell(&data[name])]);
-    session.output.rows(data, &["Key", "Value"], &rows)
+    let (key, data) = read_data::<KeyStatus>(&session.client()?.plain(), "sys/key-status")?.unwrap_or_default();
+    let rows = [
+        ("Key Term", cell_of(&key.term)),
+        ("Install Time", cell_of(&key.install_time)),
+        ("Encryption Count", cell_of(&key.encryptions)),
+    ]
+    .map(|(label, value)| vec![label.to_owned(), value]);
+    session.output.rows(&data, &["Key", "Value"], &rows)
+}
+
+/// Reads the `data` at `path`, both decoded and as sent, for `-format=json`. `None` if the path does not exist.
+pub(super) fn read_data<T: DeserializeOwned + Default>(
+    client: &Client,
+    path: &str,
+) -> Result<Option<(T, Value)>, Error> {
+    Ok(client.get(path, &[])?.map(split_data))
+}
+
+/// Returns the `data` of a response, both decoded and as sent.
+pub(super) fn split_data<T: DeserializeOwned + Default>(mut response: Response) -> (T, Value) {
+    let data = response.body.get_mut("data").map(Value::take).unwrap_or_default();
+    (keyward_api::decode(&data), data)
+}
+
+fn seal_status(client: &Client) -> Result<SealStatus, Error> {
+    Ok(client.get("sys/seal-status", &[])?.map(|response| response.decode()).unwrap_or_default())
 }

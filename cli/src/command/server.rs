@@ -15,21 +15,21 @@ use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_core::audit::stream::STDOUT;
 use keyward_model::{Clock as _, Secret};
 use keyward_model::{OsEntropy, SystemClock};
-use keyward_sdk::{Client, Setting, Target, Trust};
-use keyward_server::boot::{self, Dev, Running};
+use keyward_node::build;
 use keyward_node::config;
 use keyward_node::config::Config;
 use keyward_node::config::Durability;
 use keyward_node::config::SealKind;
 use keyward_node::config::Tls;
-use keyward_core::audit::stream::STDOUT;
-use keyward_peers::discovery::Discovery;
-use keyward_peers::join_client;
-use keyward_node::build;
 use keyward_node::files;
 use keyward_node::telemetry;
+use keyward_peers::discovery::Discovery;
+use keyward_peers::join_client;
+use keyward_sdk::{Client, Setting, Target, Trust};
+use keyward_server::boot::{self, Dev, Running};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use zeroize::Zeroizing;
 

@@ -2,13 +2,17 @@
 
 mod backups;
 
-use keyward_api::status::SealStatus;
+use keyward_api::backup::BackupStatus;
+use keyward_api::cluster::Members;
+use keyward_api::decode;
+use keyward_api::status::{LeaderStatus, SealStatus};
 use keyward_sdk::Client;
 use serde_json::{Value, json};
 
 use super::Session;
 use super::operator::restore::PAUSED;
 use super::operator::{cluster, formats};
+use crate::command::operator::cells::number;
 use crate::error::CliError;
 use crate::output::Format;
 
@@ -30,19 +34,20 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
             return Err(CliError::Quiet(1));
         }
     };
-    let SealStatus { sealed, paused, .. } = keyward_api::decode(&status);
+    let SealStatus { sealed, paused, .. } = decode(&status);
     let sealed = sealed.unwrap_or(true);
     let leader = if sealed { Value::Null } else { leader(&client) };
     show(session, &status, &leader)?;
-    let rows = cluster::rows(&leader);
+    let members: Members = decode(&leader);
+    let rows = cluster::rows(&members);
     if session.output.format() == Format::Table && session.output.field().is_none() {
         if rows.len() > 1 {
             session.output.text("\n")?;
             session.output.rows(&leader, cluster::HEADERS, &rows)?;
-            cluster::remark(session, &leader);
+            cluster::remark(session, &members);
         }
-        formats::remark(&mut session.output, &leader);
-        if paused {
+        formats::remark(&mut session.output, &members);
+        if paused == Some(true) {
             session.output.hint(&format!("\n{PAUSED}"));
         }
     }
@@ -55,47 +60,49 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
 /// The output cannot be written, or the asked-for field is not there.
 pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Result<(), CliError> {
     let mut document = status.clone();
+    let (seal, ha, cluster): (SealStatus, LeaderStatus, Members) = (decode(status), decode(leader), decode(leader));
     let mut rows = Vec::new();
-    let mut row = |label: &str, value: &Value| {
+    let mut row = |label: &str, value: Value| {
         if !value.is_null() && value.as_str() != Some("") {
-            rows.push(vec![label.to_owned(), crate::output::cell(value)]);
+            rows.push(vec![label.to_owned(), crate::output::cell(&value)]);
         }
     };
-    row("Seal Type", &status["type"]);
-    row("Initialized", &status["initialized"]);
-    row("Sealed", &status["sealed"]);
-    row("Sealed Since", &status["keyward_sealed_since"]);
-    row("Waiting", &status["keyward_waiting"]);
-    row("Total Shares", &status["n"]);
-    row("Threshold", &status["t"]);
-    let progress = status["progress"].as_u64().unwrap_or_default();
+    row("Seal Type", json!(seal.kind));
+    row("Initialized", json!(seal.initialized));
+    row("Sealed", json!(seal.sealed));
+    row("Sealed Since", json!(seal.keyward_sealed_since));
+    row("Waiting", json!(seal.keyward_waiting));
+    row("Total Shares", json!(seal.shares));
+    row("Threshold", json!(seal.threshold));
+    let progress = seal.progress.unwrap_or_default();
     if progress > 0 {
-        row("Unseal Progress", &json!(format!("{progress}/{}", status["t"])));
-        row("Unseal Nonce", &status["nonce"]);
+        row("Unseal Progress", json!(format!("{progress}/{}", number(seal.threshold))));
+        row("Unseal Nonce", json!(seal.nonce));
     }
-    row("Peer Unseal", &status["keyward_peer_unseal"]);
-    row("Paused", &status["paused"]);
-    row("Restored As Of", &status["restored_as_of"]);
-    row("Version", &status["version"]);
-    row("Keyward Version", &status["keyward_version"]);
-    row("Data Format In Use", &status["keyward_formats"]["in_use"]);
-    row("Data Formats Known", &json!(status["keyward_formats"]["known"].as_u64().map(|known| format!("1 to {known}"))));
-    row("Storage Type", &status["storage_type"]);
-    row("Cluster Name", &status["cluster_name"]);
-    row("Cluster ID", &status["cluster_id"]);
-    row("HA Enabled", &leader["ha_enabled"]);
-    row("HA Mode", &mode(leader));
-    row("Active Node Address", &leader["leader_address"]);
-    if leader["leader_address"] == "" {
-        row("Active Node Address", &json!("none known"));
+    row("Peer Unseal", json!(seal.keyward_peer_unseal));
+    row("Paused", json!(seal.paused));
+    row("Restored As Of", json!(seal.restored_as_of));
+    row("Version", json!(seal.version));
+    row("Keyward Version", json!(seal.keyward_version));
+    row("Data Format In Use", json!(seal.keyward_formats.in_use));
+    row("Data Formats Known", json!(seal.keyward_formats.known.map(|known| format!("1 to {known}"))));
+    row("Storage Type", json!(seal.storage_type));
+    row("Cluster Name", json!(seal.cluster_name));
+    row("Cluster ID", json!(seal.cluster_id));
+    row("HA Enabled", json!(ha.ha_enabled));
+    row("HA Mode", json!(mode(&ha)));
+    row("Active Node Address", json!(ha.leader_address));
+    if ha.leader_address.as_deref() == Some("") {
+        row("Active Node Address", json!("none known"));
     }
-    row("Term", &leader["term"]);
-    let voters = leader["members"].as_array().into_iter().flatten().filter(|member| member["role"] == "voter").count();
-    if let Some(can_be_lost) = leader["can_be_lost"].as_u64().filter(|_| voters > 1) {
-        row("Can Be Lost", &json!(format!("{can_be_lost} of {voters} nodes")));
+    row("Term", json!(cluster.term));
+    let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
+    if let Some(can_be_lost) = cluster.can_be_lost.filter(|_| voters > 1) {
+        row("Can Be Lost", json!(format!("{can_be_lost} of {voters} nodes")));
     }
-    for (label, text) in backups::rows(&leader["backups"], status["paused"] == true) {
-        row(label, &json!(text));
+    let backups: Option<BackupStatus> = leader.get("backups").and_then(decode);
+    for (label, text) in backups.iter().flat_map(|backups| backups::rows(backups, seal.paused == Some(true))) {
+        row(label, json!(text));
     }
     if let (Some(document), Some(leader)) = (document.as_object_mut(), leader.as_object()) {
         document.extend(leader.iter().map(|(name, value)| (name.clone(), value.clone())));
@@ -120,10 +127,10 @@ fn leader(client: &Client) -> Value {
     leader
 }
 
-fn mode(leader: &Value) -> Value {
-    match (leader["ha_enabled"].as_bool(), leader["is_self"].as_bool()) {
-        (Some(true), Some(true)) => "active".into(),
-        (Some(true), _) => "standby".into(),
-        _ => Value::Null,
+fn mode(leader: &LeaderStatus) -> Option<&'static str> {
+    match (leader.ha_enabled, leader.is_self) {
+        (Some(true), Some(true)) => Some("active"),
+        (Some(true), _) => Some("standby"),
+        _ => None,
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::Session;
 use crate::error::CliError;
+use keyward_api::audit::AuditKey;
 
 /// The folders that were named, or else the one in which the server says that its files are.
 ///
@@ -22,7 +23,7 @@ pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<Pa
             return Err(error.into());
         }
     };
-    let folder = told.as_ref().and_then(|told| told.body["data"]["folder"].as_str()).map(PathBuf::from);
+    let folder = told.as_ref().and_then(|told| told.data::<AuditKey>()?.folder).map(PathBuf::from);
     let Some(folder) = folder else {
         return Err(CliError::Usage(format!("the server does not say where its audit files are; {elsewhere}")));
     };

@@ -1,6 +1,6 @@
 //! Checks of backups and rehearsals, from `sys/backups/status`.
 
-use serde_json::Value;
+use keyward_api::backup::BackupStatus;
 
 use super::report::{Check, Report, span};
 
@@ -10,18 +10,16 @@ const BACKUP_OLD_S: u64 = 2 * 86_400;
 const REHEARSAL_OLD_S: u64 = 35 * 86_400;
 const PAGE: &str = "scheduled-backups";
 
-pub(super) fn check(status: &Value, report: &mut Report) {
-    if status.is_object() {
-        backup(status, report);
-        rehearsal(status, report);
-    }
+pub(super) fn check(status: &BackupStatus, report: &mut Report) {
+    backup(status, report);
+    rehearsal(status, report);
 }
 
-fn backup(status: &Value, report: &mut Report) {
-    let age_s = status["last_backup"]["age_s"].as_u64();
+fn backup(status: &BackupStatus, report: &mut Report) {
+    let age_s = status.last_backup.as_ref().and_then(|last| last.age_s);
     let what = age_s.map_or("no backup was made".to_owned(), |age_s| format!("the last backup is {} old", span(age_s)));
     let why = "what is in no backup is lost with the data folders";
-    let destination = status["schedule"]["destination"].as_str();
+    let destination = status.schedule.as_ref().and_then(|schedule| schedule.destination.as_deref());
     let fix = match destination {
         Some(destination) => {
             format!("keyward operator backup FILE    # now; then see that the leader can write to {destination}")
@@ -30,10 +28,10 @@ fn backup(status: &Value, report: &mut Report) {
             "keyward operator backup /var/backups/keyward/    # or set backup.destination for a schedule".to_owned()
         }
     };
-    if let Some(error) = status["failure"]["error"].as_str() {
+    if let Some(error) = status.failure.as_ref().and_then(|failure| failure.error.as_deref()) {
         let what = format!("scheduled backups fail, and {what}: {}", error.lines().next().unwrap_or_default());
         report.fail(Check::Backups, &what, why, &fix).see(PAGE);
-    } else if status["overdue"] == true {
+    } else if status.overdue {
         report.fail(Check::Backups, &format!("the schedule is overdue: {what}"), why, &fix).see(PAGE);
     } else if age_s.is_none_or(|age_s| destination.is_none() && age_s > BACKUP_OLD_S) {
         report.warn(Check::Backups, &what, why, &fix).see(PAGE);
@@ -42,17 +40,16 @@ fn backup(status: &Value, report: &mut Report) {
     }
 }
 
-fn rehearsal(status: &Value, report: &mut Report) {
-    let (last, why) = (&status["last_rehearsal"], "only a restore shows that the backups and their key work");
-    let fix =
-        if status["schedule"].is_null() { "keyward operator rehearse BACKUP" } else { "keyward operator rehearse" };
-    let Some(age_s) = last["age_s"].as_u64() else {
+fn rehearsal(status: &BackupStatus, report: &mut Report) {
+    let why = "only a restore shows that the backups and their key work";
+    let fix = if status.schedule.is_none() { "keyward operator rehearse BACKUP" } else { "keyward operator rehearse" };
+    let Some((last, age_s)) = status.last_rehearsal.as_ref().and_then(|last| Some((last, last.age_s?))) else {
         report.warn(Check::Rehearsal, "no restore was rehearsed", why, fix).see(PAGE);
         return;
     };
     let what = format!("the last rehearsal succeeded {} ago", span(age_s));
-    if last["ok"] != true {
-        let error = last["error"].as_str().and_then(|error| error.lines().next()).unwrap_or_default();
+    if !last.ok {
+        let error = last.error.as_deref().and_then(|error| error.lines().next()).unwrap_or_default();
         let what = format!("the last rehearsal failed {} ago: {error}", span(age_s));
         let fix = "keyward operator backup FILE && keyward operator rehearse FILE";
         report.fail(Check::Rehearsal, &what, "that backup may not be restorable", fix).see(PAGE);

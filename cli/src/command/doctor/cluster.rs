@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use keyward_api::cluster::Member;
 
 use super::node::{LOG, is_audit_failure};
 use super::report::{Check, Report, count, span, split};
@@ -24,7 +24,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
         lag(survey, report);
     }
     versions(survey, report);
-    if survey.nodes.iter().any(|node| node.seal["paused"] == true) {
+    if survey.nodes.iter().any(|node| node.seal.paused == Some(true)) {
         let why = "it makes no scheduled backups and calls no other store";
         let fix = "keyward operator resume    # once the original cluster is stopped for good";
         report.warn(Check::Server, "restored from a backup, and still paused", why, fix).see("backup-and-recovery");
@@ -73,24 +73,24 @@ fn unanswered(survey: &Survey, report: &mut Report) {
 
 fn seals(survey: &Survey, report: &mut Report) {
     // Shares tolerate the loss of some of them; a key file or a passphrase does not.
-    if let Some([only]) = survey.seal["keyward_seals"].as_array().map(Vec::as_slice)
+    if let [only] = survey.seal.keyward_seals.as_slice()
         && only != "shamir"
     {
         let why = "if its key is lost, the data and all backups are lost";
         report.warn(Check::Seal, "there is only one seal", why, "keyward operator seals add recovery").see("keys");
     }
-    if let Some(name) = survey.seals["wrong_key_file"].as_str() {
+    if let Some(name) = survey.seals.wrong_key_file.as_deref() {
         let why = "the node will not start again until the right file is back, or a rekey enrols this one";
         let fix =
             format!("keyward operator rekey -seal=key_file -node={name} -with=recovery    # if the right file is lost");
         report.fail(Check::Seal, "its key file holds a wrong key", why, &fix).on(Some(name)).see("keys");
     }
-    let list = |name: &str| survey.seals[name].as_array().into_iter().flatten();
-    for name in list("pending_key_files") {
+
+    for name in &survey.seals.pending_key_files {
         let why = "a rekey is not finished until every node has its new key file";
-        report.warn(Check::Seal, "has no new key file yet", why, LOG).on(name.as_str()).see("keys");
+        report.warn(Check::Seal, "has no new key file yet", why, LOG).on(Some(name)).see("keys");
     }
-    if list("seals").any(|seal| seal["name"] == "previous") {
+    if survey.seals.seals.iter().any(|seal| seal.name.as_deref() == Some("previous")) {
         let (what, why) = ("the new keys of a rekey were never entered", "the old keys still open the data");
         report.warn(Check::Seal, what, why, "keyward operator seals check").see("keys");
     }
@@ -105,8 +105,8 @@ fn leader(survey: &Survey, report: &mut Report) {
         }
         return;
     };
-    let named = survey.members().iter().find(|member| member["leader"] == true).map(|member| survey.name(member));
-    let leader = named.as_deref().or(knowing.leader["leader_address"].as_str()).unwrap_or_default();
+    let named = survey.members().iter().find(|member| member.leader).map(|member| survey.name(member));
+    let leader = named.as_deref().or(knowing.leader.leader_address.as_deref()).unwrap_or_default();
     if survey.nodes.iter().any(Node::is_unsealed) {
         report.ok(Check::Leader, &format!("{leader} leads"));
     }
@@ -118,35 +118,39 @@ fn leader(survey: &Survey, report: &mut Report) {
 }
 
 /// Whether a member answered on the node port just now. Releases that do not ask have no `candidacy`.
-fn is_connected(member: &Value) -> bool {
-    let heard = member["leader"] == true || member["last_heard_ms"].as_u64().is_some_and(|ms| ms < 2000);
-    heard || member["candidacy"].is_string()
+fn is_connected(member: &Member) -> bool {
+    let heard = member.leader || member.last_heard_ms.is_some_and(|ms| ms < 2000);
+    heard || member.candidacy.is_some()
 }
 
-fn peer(survey: &Survey, member: &Value, report: &mut Report) {
+fn peer(survey: &Survey, member: &Member, report: &mut Report) {
     let name = survey.name(member);
     let node = survey.nodes.iter().find(|node| node.name.as_ref() == Some(&name));
-    let text = |field: &str| member[field].as_str().unwrap_or_default();
-    let (role, runs) = (text("role"), node.is_some_and(Node::answers));
+
+    let (role, runs) = (member.role.as_deref().unwrap_or_default(), node.is_some_and(Node::answers));
     let finding = if role != "voter" {
         let fix = format!("keyward operator members    # if it stays so: keyward operator remove {name}");
         report
             .warn(Check::Peers, &format!("does not vote ({role})"), "it does not count for a majority", &fix)
             .see("cluster")
     } else if !is_connected(member) && runs {
-        let what = format!("runs, but is not reached at its node port {}", text("node_address"));
+        let what =
+            format!("runs, but is not reached at its node port {}", member.node_address.as_deref().unwrap_or_default());
         let why = "a firewall, a wrong cluster.advertise or a wrong clock keeps it from voting";
         report.fail(Check::Peers, &what, why, &format!("{LOG}    # on {name}")).see("incidents/no-leader")
     } else if !is_connected(member) {
-        let since = member["last_heard_ms"].as_u64().map(|ms| format!("; last heard {} ago", span(ms / 1000)));
+        let since = member.last_heard_ms.map(|ms| format!("; last heard {} ago", span(ms / 1000)));
         let mut fix = format!("systemctl restart keyward    # on {name}");
-        if survey.cluster["leader"].is_string() {
+        if survey.cluster.leader.is_some() {
             fix += &format!("\nkeyward operator join-token -replace={name}    # if its machine or disk is lost");
         }
         let what = format!("does not answer{}", since.unwrap_or_default());
         report.fail(Check::Peers, &what, "the cluster has one vote less", &fix).see("incidents/lost-node")
     } else if !runs && survey.members().len() > 1 {
-        let what = format!("is in the cluster, but cannot be checked from here at {}", text("api_address"));
+        let what = format!(
+            "is in the cluster, but cannot be checked from here at {}",
+            member.api_address.as_deref().unwrap_or_default()
+        );
         let why = "its seal, disk and certificates are unknown";
         report.warn(Check::Peers, &what, why, &format!("keyward doctor    # on {name}")).see("doctor")
     } else {
@@ -156,11 +160,11 @@ fn peer(survey: &Survey, member: &Value, report: &mut Report) {
 }
 
 fn quorum(survey: &Survey, report: &mut Report) {
-    let voters = survey.members().iter().filter(|member| member["role"] == "voter");
+    let voters = survey.members().iter().filter(|member| member.is_voter());
     let (all, connected) = (voters.clone().count(), voters.filter(|member| is_connected(member)).count());
     let what = format!("{connected} of {} connected", count(all as u64, "voter"));
     let why = "one more failure stops reads and writes";
-    match survey.cluster["can_be_lost"].as_u64() {
+    match survey.cluster.can_be_lost {
         _ if all == 1 => report.ok(Check::Peers, "a single node"),
         // The node that was asked is cut off; its count says nothing about the others.
         None if survey.nodes.iter().any(Node::knows_leader) => return,
@@ -183,9 +187,8 @@ fn quorum(survey: &Survey, report: &mut Report) {
 }
 
 fn lag(survey: &Survey, report: &mut Report) {
-    let connected =
-        survey.members().iter().filter(|member| is_connected(member) && survey.cluster["leader"].is_string());
-    let lags: Vec<_> = connected.filter_map(|member| Some((member, member["lag"].as_u64()?))).collect();
+    let connected = survey.members().iter().filter(|member| is_connected(member) && survey.cluster.leader.is_some());
+    let lags: Vec<_> = connected.filter_map(|member| Some((member, member.lag?))).collect();
     for (member, lag) in lags.iter().filter(|(_, lag)| *lag > LAG_MAX) {
         let (name, why) = (survey.name(member), "its reads are slow, and it cannot take over at once");
         let fix = format!("iostat -x 1    # on {name}, if the lag does not shrink");
@@ -198,8 +201,8 @@ fn lag(survey: &Survey, report: &mut Report) {
 
 fn versions(survey: &Survey, report: &mut Report) {
     let release = |node: &Node| {
-        let version = node.seal["keyward_version"].as_str()?;
-        Some(match node.seal["keyward_formats"]["known"].as_u64() {
+        let version = node.seal.keyward_version.as_deref()?;
+        Some(match node.seal.keyward_formats.known {
             Some(known) => format!("{version} (formats 1 to {known})"),
             None => format!("{version} (an earlier build)"),
         })
@@ -213,7 +216,7 @@ fn versions(survey: &Survey, report: &mut Report) {
             .warn(Check::Versions, &what, why, "keyward operator formats    # upgrade the older nodes")
             .see("upgrade");
     } else if let Some(release) = releases.first() {
-        let in_use = survey.nodes.iter().find_map(|node| node.seal["keyward_formats"]["in_use"].as_u64());
+        let in_use = survey.nodes.iter().find_map(|node| node.seal.keyward_formats.in_use);
         let in_use = in_use.map(|format| format!("; format {format} is in use")).unwrap_or_default();
         report.ok(Check::Versions, &format!("{release}{in_use}"));
     }

@@ -10,10 +10,10 @@ use keyward_model::Clock as _;
 use keyward_model::SystemClock;
 use keyward_node::config::Config;
 use keyward_node::config::SealKind;
+use keyward_node::files;
 use keyward_node::key_file;
 use keyward_node::key_file::KeyFileError;
 use keyward_server::boot;
-use keyward_node::files;
 
 use super::report::{Check, Report, Status, split};
 use super::survey::Survey;
@@ -89,7 +89,7 @@ impl Machine {
     }
 
     fn key(&self, config: &Config, survey: &Survey, report: &mut Report) {
-        let kind = survey.seal["type"].as_str();
+        let kind = survey.seal.kind.as_deref();
         if kind.unwrap_or(config.seal.kind.name()) != SealKind::KeyFile.name() {
             return;
         }
@@ -98,7 +98,7 @@ impl Machine {
         let why = "a server that is sealed by this file cannot unseal at its next start";
         let put_back = format!("install -m 600 -o keyward COPY {typed}    # from your copy of the key");
         match key_file::read(&path) {
-            Ok(None) if survey.seal["initialized"] == false || !config.data.join("state").exists() => {}
+            Ok(None) if survey.seal.initialized == Some(false) || !config.data.join("state").exists() => {}
             Ok(None) => {
                 // Without the server's word, or without its configuration, it may have another seal or another path.
                 let is_sure = kind.is_some() && (self.0.config.is_some() || self.0.key_file.is_some());
@@ -206,7 +206,7 @@ fn service(survey: &Survey, report: &mut Report) {
         let log = output("journalctl", &["--output=cat", "--lines=10", &format!("_SYSTEMD_INVOCATION_ID={run}")])?;
         format!("\n{log}").rsplit_once("\nerror: ").map(|(_, error)| CliError::Server(error.to_owned()))
     };
-    if survey.seal.is_null()
+    if survey.seal.sealed.is_none()
         && let Some((what, hints)) = last_error().as_ref().map(split)
     {
         let (what, fix) = (format!("the service ended with: {what}"), format!("{hints}systemctl restart keyward"));

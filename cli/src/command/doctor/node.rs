@@ -1,11 +1,12 @@
 //! Checks of one node: connection, seal, clock, disk, data, certificates.
 
+use keyward_node::files::Space;
 use keyward_sdk::Fault;
 use keyward_server::boot::RESERVE_BYTES;
-use keyward_node::files::Space;
 
 use super::report::{Check, Finding, Report, Status, size, span, split};
 use super::survey::Node;
+use crate::command::operator::cells::number;
 use crate::error::CliError;
 
 /// Differences of clocks that are a warning and a failure. Nodes tolerate five minutes.
@@ -69,8 +70,8 @@ fn connection(node: &Node, report: &mut Report) {
 
 fn seal(node: &Node, report: &mut Report) {
     let (seal, address) = (&node.seal, &node.address);
-    let kind = seal["type"].as_str().unwrap_or_default();
-    let finding = if seal["initialized"] == false {
+    let kind = seal.kind.as_deref().unwrap_or_default();
+    let finding = if seal.initialized == Some(false) {
         let why = "it is new, still joining, or was started without its data folder";
         let fix = format!("keyward operator init -address={address}    # only for a new installation");
         report.fail(Check::Seal, "not initialised", why, &fix).see("incidents/sealed")
@@ -78,11 +79,13 @@ fn seal(node: &Node, report: &mut Report) {
         report.ok(Check::Seal, &format!("unsealed ({kind})"))
     } else {
         let how = match kind {
-            "keyfile" if seal["keyward_seals"].get(1).is_some() => {
+            "keyfile" if seal.keyward_seals.len() > 1 => {
                 "on its machine; if the key file is lost, add -with=recovery or another seal".to_owned()
             }
             "keyfile" => "on its machine, as a user who can read the key file".to_owned(),
-            "shamir" => format!("once for each share: {} of {} are entered", seal["progress"], seal["t"]),
+            "shamir" => {
+                format!("once for each share: {} of {} are entered", number(seal.progress), number(seal.threshold))
+            }
             _ => "asks for the passphrase".to_owned(),
         };
         let fix = format!("keyward operator unseal -address={address}    # {how}");
@@ -184,7 +187,7 @@ fn certificates(node: &Node, report: &mut Report) {
             _ => report.ok(Check::Certificates, &ends),
         };
         finding.on(name);
-    } else if !node.metrics.is_null() {
+    } else if node.metrics.is_some() {
         report.ok(Check::Certificates, "none: the API is configured without TLS").on(name);
     }
     if let Some(left_s) = left_s("node").filter(|left_s| *left_s <= 0) {

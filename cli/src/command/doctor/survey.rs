@@ -1,11 +1,14 @@
 //! What the nodes say about themselves. Every request may fail; the rest is still asked.
 
-use keyward_api::status::Health;
+use keyward_api::backup::BackupStatus;
+use keyward_api::cluster::{Member, Members};
+use keyward_api::seals::Seals;
+use keyward_api::status::{Health, LeaderStatus, Metrics, SealStatus};
 use keyward_model::Clock as _;
 use keyward_model::SystemClock;
 use keyward_sdk::{Client, Fault, Setting, Target, Trust, is_loopback};
 use reqwest::Url;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use crate::error::CliError;
 
@@ -17,13 +20,13 @@ const NODES_MAX: usize = 32;
 pub(super) struct Survey {
     pub(super) nodes: Vec<Node>,
     /// `sys/seal-status` of the address that the user named.
-    pub(super) seal: Value,
+    pub(super) seal: SealStatus,
     /// The data of `sys/cluster/members`.
-    pub(super) cluster: Value,
+    pub(super) cluster: Members,
     /// The data of `sys/backups/status`.
-    pub(super) backups: Value,
+    pub(super) backups: Option<BackupStatus>,
     /// The data of `sys/seals`.
-    pub(super) seals: Value,
+    pub(super) seals: Seals,
     /// Why one of these three is missing.
     pub(super) errors: Vec<CliError>,
     pub(super) has_token: bool,
@@ -38,11 +41,11 @@ pub(super) struct Node {
     /// Whether the user named this address.
     pub(super) is_entry: bool,
     /// `sys/seal-status`.
-    pub(super) seal: Value,
+    pub(super) seal: SealStatus,
     /// `sys/leader`.
-    pub(super) leader: Value,
+    pub(super) leader: LeaderStatus,
     /// `sys/metrics`.
-    pub(super) metrics: Value,
+    pub(super) metrics: Option<Metrics>,
     /// Why the seal status is missing, or else the metrics.
     pub(super) error: Option<CliError>,
     /// This machine's clock, in seconds since 1970.
@@ -58,13 +61,14 @@ impl Survey {
         let has_token = client.target().token.is_some();
         let mut survey = Self { seal: entry.seal.clone(), has_token, ..Self::default() };
         // A node that is sealed or cannot write its audit still says who leads.
-        let leader = || peer(client, &entry.leader["leader_address"]).filter(|_| entry.leader["is_self"] == false);
-        let source = if entry.is_unsealed() && !entry.metrics.is_null() { None } else { leader() };
+        let leader =
+            || peer(client, entry.leader.leader_address.as_deref()?).filter(|_| entry.leader.is_self == Some(false));
+        let source = if entry.is_unsealed() && entry.metrics.is_some() { None } else { leader() };
         if let Some(source) = source.as_ref().or(entry.is_unsealed().then_some(client)).filter(|_| has_token) {
-            survey.cluster = survey.data(source, "sys/cluster/members");
+            survey.cluster = survey.data(source, "sys/cluster/members").unwrap_or_default();
             if entry.knows_leader() {
                 survey.backups = survey.data(source, "sys/backups/status");
-                survey.seals = survey.data(source, "sys/seals");
+                survey.seals = survey.data(source, "sys/seals").unwrap_or_default();
             }
         }
         survey.nodes = if survey.members().len() > 1 { survey.ask_members(client, entry) } else { vec![entry] };
@@ -77,18 +81,18 @@ impl Survey {
         Self { nodes: vec![node], ..Self::default() }
     }
 
-    pub(super) fn members(&self) -> &[Value] {
-        self.cluster["members"].as_array().map(Vec::as_slice).unwrap_or_default()
+    pub(super) fn members(&self) -> &[Member] {
+        &self.cluster.members
     }
 
-    fn data(&mut self, client: &Client, path: &str) -> Value {
-        match get(client, path) {
-            Ok(body) => body["data"].clone(),
+    fn data<T: DeserializeOwned>(&mut self, client: &Client, path: &str) -> Option<T> {
+        match client.get(path, &[]).map_err(CliError::from) {
+            Ok(response) => response?.data(),
             // An older release does not have the path.
-            Err(CliError::Refused(refusal)) if refusal.status == 404 => Value::Null,
+            Err(CliError::Refused(refusal)) if refusal.status == 404 => None,
             Err(error) => {
                 self.errors.push(error);
-                Value::Null
+                None
             }
         }
     }
@@ -96,10 +100,10 @@ impl Survey {
     /// Asks all members at once, so that the dead ones cost one timeout together.
     fn ask_members(&self, client: &Client, entry: Node) -> Vec<Node> {
         let members = self.members();
-        let ask = |member: &Value| {
-            let address = &member["api_address"];
+        let ask = |member: &Member| {
+            let address = member.api_address.as_deref()?;
             // An address that members share is a load balancer's: any of them may answer.
-            let is_own = members.iter().filter(|other| other["api_address"] == *address).count() == 1;
+            let is_own = members.iter().filter(|other| other.api_address == member.api_address).count() == 1;
             let node = Node::ask(&peer(client, address).filter(|_| is_own)?);
             Some(Node { name: Some(self.name(member)), is_entry: node.address == entry.address, ..node })
         };
@@ -116,9 +120,9 @@ impl Survey {
     }
 
     /// What commands accept for a member: its name, or its id if the name is not unique.
-    pub(super) fn name(&self, member: &Value) -> String {
-        let is_unique = self.members().iter().filter(|other| other["name"] == member["name"]).count() == 1;
-        member["name"].as_str().filter(|_| is_unique).or(member["raft_id"].as_str()).unwrap_or_default().to_owned()
+    pub(super) fn name(&self, member: &Member) -> String {
+        let is_unique = self.members().iter().filter(|other| other.name == member.name).count() == 1;
+        member.name.as_deref().filter(|_| is_unique).or(member.raft_id.as_deref()).unwrap_or_default().to_owned()
     }
 }
 
@@ -126,8 +130,8 @@ impl Node {
     fn ask(client: &Client) -> Self {
         let address = client.target().address.value.trim_end_matches('/').to_owned();
         let mut node = Self { address, now_s: SystemClock.now().seconds(), ..Self::default() };
-        match get(client, "sys/seal-status") {
-            Ok(seal) if seal["sealed"].is_boolean() => node.seal = seal,
+        match get::<SealStatus>(client, "sys/seal-status") {
+            Ok(seal) if seal.sealed.is_some() => node.seal = seal,
             Ok(_) => node.error = Some(CliError::Unexpected("there is no seal status at this address".into())),
             Err(error) => node.error = Some(error),
         }
@@ -146,15 +150,15 @@ impl Node {
     }
 
     pub(super) fn answers(&self) -> bool {
-        !self.seal.is_null()
+        self.seal.sealed.is_some()
     }
 
     pub(super) fn is_unsealed(&self) -> bool {
-        self.seal["sealed"] == false
+        self.seal.sealed == Some(false)
     }
 
     pub(super) fn knows_leader(&self) -> bool {
-        self.leader["leader_address"].as_str().is_some_and(|address| !address.is_empty())
+        self.leader.has_leader()
     }
 
     /// What happened instead of an HTTP answer.
@@ -173,14 +177,15 @@ impl Node {
     /// A metric with this value of the label `of`.
     pub(super) fn metric_of(&self, name: &str, of: Option<&str>) -> Option<f64> {
         let name = format!("keyward_{name}");
-        let mut all = ["Gauges", "Counters"].into_iter().filter_map(|kind| self.metrics[kind].as_array()).flatten();
-        let found = all.find(|metric| metric["Name"] == name.as_str() && metric["Labels"]["of"].as_str() == of)?;
-        found["Value"].as_f64().or(found["Count"].as_f64())
+        let metrics = self.metrics.as_ref()?;
+        let mut all = metrics.gauges.iter().chain(&metrics.counters);
+        let found = all.find(|metric| metric.name == name && metric.labels.get("of").map(String::as_str) == of)?;
+        found.value.or(found.count)
     }
 }
 
-fn get(client: &Client, path: &str) -> Result<Value, CliError> {
-    Ok(client.get(path, &[])?.map_or(Value::Null, |answer| answer.body))
+fn get<T: DeserializeOwned + Default>(client: &Client, path: &str) -> Result<T, CliError> {
+    Ok(client.get(path, &[])?.map(|response| response.decode()).unwrap_or_default())
 }
 
 /// How far the node's clock lies outside the time of the request, so that a slow answer is not taken for a wrong clock.
@@ -199,8 +204,7 @@ fn unverified(client: &Client) -> Option<Client> {
     Client::new(Target { address, trust, identity: None, token: None, namespace: None, wrap_ttl: None, timeout }).ok()
 }
 
-fn peer(client: &Client, address: &Value) -> Option<Client> {
-    let address = address.as_str()?;
+fn peer(client: &Client, address: &str) -> Option<Client> {
     let entry = keyward_sdk::parse_address(&client.target().address).ok()?;
     let found = Setting { value: address.to_owned(), origin: "the cluster (cluster.api_address)".into() };
     may_follow(&entry, &address.parse().ok()?).then(|| client.at(found).ok())?

@@ -1,5 +1,6 @@
 //! Thresholds, and states that take days to reach. `tests/tests/doctor.rs` has real clusters.
 
+use keyward_api::decode;
 use serde_json::{Value, json};
 
 use super::report::{Check, Report, Status};
@@ -12,11 +13,11 @@ fn verdict(survey: &Survey, check: Check) -> Status {
 }
 
 fn with_node(node: Node) -> Survey {
-    Survey { nodes: vec![Node { seal: json!({"sealed": false}), ..node }], ..Survey::default() }
+    Survey { nodes: vec![Node { seal: decode(&json!({"sealed": false})), ..node }], ..Survey::default() }
 }
 
 fn with_gauges(gauges: &Value) -> Survey {
-    with_node(Node { metrics: json!({"Gauges": gauges}), ..Node::default() })
+    with_node(Node { metrics: decode(&json!({"Gauges": gauges})), ..Node::default() })
 }
 
 #[test]
@@ -63,8 +64,8 @@ fn backups_and_rehearsals_age() {
         (json!({"last_rehearsal": {"age_s": 6 * week, "ok": true}}), Check::Rehearsal, Status::Warn),
         (json!({"last_rehearsal": {"age_s": 1, "ok": false}}), Check::Rehearsal, Status::Fail),
     ] {
-        let survey = Survey { backups, ..Survey::default() };
-        assert_eq!(verdict(&survey, check), status, "{}", survey.backups);
+        let survey = Survey { backups: decode(&backups), ..Survey::default() };
+        assert_eq!(verdict(&survey, check), status, "{backups}");
     }
 }
 
@@ -72,7 +73,7 @@ fn backups_and_rehearsals_age() {
 fn a_member_far_behind_is_a_warning() {
     for (lag, status) in [(10_000, Status::Ok), (10_001, Status::Warn)] {
         let cluster = json!({"leader": "1", "members": [{"role": "voter", "candidacy": "willing", "lag": lag}]});
-        assert_eq!(verdict(&Survey { cluster, ..Survey::default() }, Check::Lag), status);
+        assert_eq!(verdict(&Survey { cluster: decode(&cluster), ..Survey::default() }, Check::Lag), status);
     }
 }
 

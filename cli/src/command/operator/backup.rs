@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use keyward_backup::format;
 use keyward_backup::format::BackupError;
 use keyward_backup::format::Summary;
 use keyward_backup::format::Totals;
-use keyward_backup::format;
 use keyward_model::text::printable;
 use keyward_sdk::Client;
 use serde_json::{Value, json};

@@ -1,13 +1,15 @@
 //! The nodes of a cluster: who they are, how one comes in, how one goes.
 
 use clap::Args;
+use keyward_api::cluster::{self as api, Members};
 use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
 use super::formats;
 use crate::command::Session;
+use crate::command::operator::cells::{cell_of, cell_or_dash};
 use crate::error::CliError;
-use crate::output::{Format, cell};
+use crate::output::Format;
 
 /// A token that lets one node in.
 #[derive(Args, Debug)]
@@ -54,24 +56,24 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
             body.insert(name.into(), value.as_str().into());
         }
     }
-    let answer = session.client()?.post("sys/cluster/join-token", &Value::Object(body))?.body;
-    if session.output.wrapped(&answer)? {
+    let answer = session.client()?.post("sys/cluster/join-token", &Value::Object(body))?;
+    if session.output.wrapped(&answer.body)? {
         return Ok(());
     }
-    session.output.warnings(&answer);
-    let data = &answer["data"];
+    session.output.warnings(&answer.body);
+    let (token, data) = super::split_data::<api::JoinToken>(answer);
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        return session.output.document(data);
+        return session.output.document(&data);
     }
-    session.output.text(&format!("{}\n", cell(&data["join_token"])))?;
-    let whom = data["name"].as_str().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
-    let name = data["name"].as_str().map(|name| format!("--name {name} ")).unwrap_or_default();
+    session.output.text(&format!("{}\n", cell_of(&token.join_token)))?;
+    let whom = token.name.as_ref().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
+    let name = token.name.as_ref().map(|name| format!("--name {name} ")).unwrap_or_default();
     session.output.hint(&format!(
         "\nIt lets in {whom}, once, until {}. On the new machine, with an empty data folder:\n\
          \x20 keyward server --join - {name}--listen HOST:8200      # asks for the token\n\
          HOST is that machine's own address, where the other nodes reach it.\n\
          Whoever has it can become a member: hand it over as you would a password.",
-        cell(&data["expires"])
+        cell_of(&token.expires)
     ));
     Ok(())
 }
@@ -81,26 +83,24 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
 /// # Errors
 /// Refused.
 pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
-    let answer = session.client()?.plain().get("sys/cluster/members", &[])?;
-    let Some(answer) = answer else {
+    let Some((data, document)) = super::read_data(&session.client()?.plain(), "sys/cluster/members")? else {
         return Err(CliError::Absent("this server does not know members".into(), None));
     };
-    let data = &answer.body["data"];
-    session.output.rows(data, HEADERS, &rows(data))?;
-    remark(session, data);
-    formats::remark(&mut session.output, data);
-    if let Some(phase) = data["authority_rotation"].as_str().filter(|phase| *phase != "settled") {
+    session.output.rows(&document, HEADERS, &rows(&data))?;
+    remark(session, &data);
+    formats::remark(&mut session.output, &data);
+    if let Some(phase) = data.authority_rotation.as_deref().filter(|phase| *phase != "settled") {
         session.output.hint(&format!("the node authority is being exchanged: {phase}"));
     }
     Ok(())
 }
 
 /// Says what the answer's data mean where something is wrong.
-pub(crate) fn remark(session: &mut Session, data: &Value) {
-    if data["leader"].is_null() {
+pub(crate) fn remark(session: &mut Session, data: &Members) {
+    if data.leader.is_none() {
         session.output.hint("no node leads: nothing can be written, and how far the members are is not known");
     }
-    if data["members"].as_array().into_iter().flatten().any(|member| member["candidacy"] == "barred") {
+    if data.members.iter().any(|member| member.candidacy.as_deref() == Some("barred")) {
         session.output.hint("a node that cannot lead is sealed, or about to end: look at it with `keyward status`");
     }
 }
@@ -121,48 +121,49 @@ pub(crate) const HEADERS: &[&str] = &[
 ];
 
 /// The table's rows, from the answer's data.
-pub(crate) fn rows(data: &Value) -> Vec<Vec<String>> {
-    let members = data["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let shown = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
-    let row = |member: &Value| {
-        let heard = match (member["leader"].as_bool(), member["last_heard_ms"].as_u64()) {
+pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
+    let row = |member: &api::Member| {
+        let heard = match (member.leader, member.last_heard_ms) {
             (_, Some(ms)) => format!("{ms} ms ago"),
-            (Some(true), None) => "answers here".to_owned(),
+            (true, None) => "answers here".to_owned(),
             _ => "-".to_owned(),
         };
-        let id = if member["id"].is_null() { &member["raft_id"] } else { &member["id"] };
+
         vec![
-            shown(id),
-            shown(&member["name"]),
+            cell_or_dash(member.id.as_ref().or(member.raft_id.as_ref())),
+            cell_or_dash(member.name.as_ref()),
             role(data, member),
-            if member["leader"] == json!(true) { "*".to_owned() } else { String::new() },
-            match member["candidacy"].as_str() {
+            if member.leader { "*".to_owned() } else { String::new() },
+            match member.candidacy.as_deref() {
                 Some("willing") => "yes",
                 Some("reluctant") => "no space",
                 Some(_) => "no",
                 None => "-",
             }
             .to_owned(),
-            shown(&member["lag"]),
+            cell_or_dash(member.lag.as_ref()),
             heard,
-            shown(&member["node_address"]),
-            shown(&member["api_address"]),
-            shown(&member["certificate_until"]),
-            shown(&member["version"]),
+            cell_or_dash(member.node_address.as_ref()),
+            cell_or_dash(member.api_address.as_ref()),
+            cell_or_dash(member.certificate_until.as_ref()),
+            cell_or_dash(member.version.as_ref()),
         ]
     };
-    members.iter().map(row).collect()
+    data.members.iter().map(row).collect()
 }
 
 /// The role of a member, whose place it takes, and until when it has to come up if it did not yet.
-fn role(data: &Value, member: &Value) -> String {
-    let mut text = cell(&member["role"]);
-    if let Some(old) = member["replaces"].as_str() {
-        let members = data["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let named = members.iter().find(|other| other["raft_id"] == old).and_then(|other| other["name"].as_str());
+fn role(data: &Members, member: &api::Member) -> String {
+    let mut text = cell_of(&member.role);
+    if let Some(old) = member.replaces.as_deref() {
+        let named = data
+            .members
+            .iter()
+            .find(|other| other.raft_id.as_deref() == Some(old))
+            .and_then(|other| other.name.as_deref());
         text.push_str(&format!(", for {}", named.unwrap_or(old)));
     }
-    if let Some(until) = member["awaited_until"].as_str() {
+    if let Some(until) = member.awaited_until.as_deref() {
         text.push_str(&format!(", never came up, goes at {until}"));
     }
     text
@@ -235,7 +236,7 @@ mod tests {
             {"id": null, "raft_id": "2", "name": null, "role": "leaving", "leader": false, "lag": null,
              "last_heard_ms": 12, "node_address": "h:3", "api_address": null, "certificate_until": null},
         ]});
-        let rows = rows(&data);
+        let rows = rows(&keyward_api::decode(&data));
         assert!(rows.iter().all(|row| row.len() == HEADERS.len()));
         assert_eq!(rows[0][..7], ["a", "one", "voter", "*", "yes", "0", "answers here"]);
         assert_eq!(rows[1][..7], ["2", "-", "leaving", "", "-", "-", "12 ms ago"]);

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use keyward_api::status::SealStatus;
-use keyward_model::SystemClock;
-use keyward_model::{Id, Timestamp};
+use keyward_api::status::Health;
 use keyward_backup::destination::Destination;
 use keyward_backup::destination::EXTENSION;
 use keyward_backup::destination::Name;
 use keyward_backup::format::Summary;
+use keyward_model::SystemClock;
+use keyward_model::{Id, Timestamp};
 use keyward_node::config::Config;
 use keyward_node::config::Location;
 use keyward_sdk::Client;
@@ -107,7 +107,7 @@ impl Settings {
 
 /// The cluster of the server, if it answers and is unsealed.
 pub(super) fn cluster_of(client: &Client) -> Option<Id> {
-    Id::from_uuid(&client.get("sys/seal-status", &[]).ok()??.decode::<SealStatus>().cluster_id?)
+    Id::from_uuid(&super::seal_status(client).ok()?.cluster_id?)
 }
 
 /// A private temporary folder with room for `bytes`. `/var/tmp` is preferred to `/tmp`, which is often in memory.
@@ -140,8 +140,8 @@ fn parse(text: &str) -> Result<Option<(Location, Option<String>)>, CliError> {
 /// The name has the server's time, so that it sorts correctly among scheduled backups.
 fn new_name(client: &Client) -> Result<String, CliError> {
     let codes = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];
-    let health = client.get("sys/health", &codes)?.map(|answer| answer.body).unwrap_or_default();
-    let known = health["cluster_id"].as_str().and_then(Id::from_uuid).zip(health["server_time_utc"].as_i64());
+    let health = client.get("sys/health", &codes)?.map(|answer| answer.decode::<Health>()).unwrap_or_default();
+    let known = health.cluster_id.as_deref().and_then(Id::from_uuid).zip(health.server_time_utc);
     let (cluster, seconds) = known.ok_or_else(|| {
         CliError::Absent("the server is sealed or not initialised".into(), Some("see `keyward status`".into()))
     })?;

@@ -1,12 +1,14 @@
 //! The format of the data: which one is in use, which one each node knows, and the switch to a newer one.
 
 use clap::Args;
+use keyward_api::cluster::{Member, Members};
 use serde_json::{Value, json};
 
 use crate::command::Session;
+use crate::command::operator::cells::{cell_of, cell_or_dash};
 use crate::error::CliError;
 use crate::input;
-use crate::output::{Format, Output, cell};
+use crate::output::{Format, Output};
 
 /// Which format to use.
 #[derive(Args, Debug)]
@@ -36,36 +38,33 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
         client.post("sys/cluster/formats", &json!({}))?;
         return session.output.say("the newest format is in use: no node can go back to an older release");
     }
-    let answer = client.get("sys/cluster/members", &[])?.map_or(Value::Null, |answer| answer.body);
-    let data = &answer["data"];
-    let formats = &data["formats"];
-    if !formats.is_object() {
+    let (data, _) = super::read_data::<Members>(&client, "sys/cluster/members")?.unwrap_or_default();
+    let Some(formats) = &data.formats else {
         return Err(CliError::Absent("the node that leads knows format 1 only: upgrade it first".into(), None));
-    }
-    let members = data["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let part =
-        |member: &Value| json!({ "name": member["name"], "version": member["version"], "knows": member["format"] });
-    let members: Vec<Value> = members.iter().map(part).collect();
-    let shown = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
-    let row = |member: &Value| ["name", "version", "knows"].map(|name| shown(&member[name])).to_vec();
-    let rows: Vec<_> = members.iter().map(row).collect();
+    };
+    let part = |member: &Member| json!({ "name": member.name, "version": member.version, "knows": member.format });
+    let members: Vec<Value> = data.members.iter().map(part).collect();
+    let row = |member: &Member| {
+        vec![cell_or_dash(member.name.as_ref()), cell_or_dash(member.version.as_ref()), cell_or_dash(member.format)]
+    };
+    let rows: Vec<_> = data.members.iter().map(row).collect();
     let document = json!({
-        "in_use": formats["in_use"],
-        "known_by_all": formats["known_by_all"],
+        "in_use": formats.in_use,
+        "known_by_all": formats.known_by_all,
         "members": members,
     });
     if session.output.format() == Format::Table && session.output.field().is_none() {
-        session.output.text(&format!("Format {} of the data is in use.\n\n", cell(&formats["in_use"])))?;
+        session.output.text(&format!("Format {} of the data is in use.\n\n", cell_of(&formats.in_use)))?;
     }
     session.output.rows(&document, &["Name", "Version", "Knows Format"], &rows)?;
-    remark(&mut session.output, data);
+    remark(&mut session.output, &data);
     Ok(())
 }
 
 /// Says so if every member knows a newer format than the one in use.
-pub(crate) fn remark(output: &mut Output, data: &Value) {
-    let format = |name: &str| data["formats"][name].as_u64();
-    if let (Some(in_use), Some(known)) = (format("in_use"), format("known_by_all"))
+pub(crate) fn remark(output: &mut Output, data: &Members) {
+    if let Some(formats) = &data.formats
+        && let (Some(in_use), Some(known)) = (formats.in_use, formats.known_by_all)
         && in_use < known
     {
         output.hint(&format!(

@@ -6,21 +6,22 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use clap::Args;
+use keyward_api::seals::RootGeneration;
+use keyward_core::identity::token::random_text;
 use keyward_model::OsEntropy;
 use keyward_model::Secret;
-use keyward_core::identity::token::random_text;
 use keyward_sdk::Client;
-use keyward_sdk::Method;
+use keyward_sdk::{Method, Response};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::seals::Seal;
 use super::unseal::key_file;
 use crate::command::Session;
+use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
-use crate::output::cell;
 use crate::program::Program;
 
 const ATTEMPT: &str = "sys/generate-root/attempt";
@@ -107,13 +108,14 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
         return show(session, &status(&client)?);
     }
     if arguments.generate_otp {
-        let length = status(&client)?["otp_length"].as_u64().and_then(|length| usize::try_from(length).ok());
+        let length =
+            status(&client)?.decode::<RootGeneration>().otp_length.and_then(|length| usize::try_from(length).ok());
         let otp = random_text(length.unwrap_or_default(), &OsEntropy);
         return session.output.text(&format!("{}\n", otp.expose()));
     }
     if arguments.init {
         let body = arguments.otp.as_ref().map_or_else(|| json!({}), |otp| json!({ "otp": otp }));
-        let begun = client.put(ATTEMPT, &arguments.naming_seal(body))?.body;
+        let begun = client.put(ATTEMPT, &arguments.naming_seal(body))?;
         show(session, &begun)?;
         session.output.hint(
             "\nEach holder gives a share: keyward operator generate-root -nonce=NONCE -\n\
@@ -129,7 +131,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
                 Zeroizing::new(share.trim().to_owned())
             }
         };
-        return show(session, &client.put(UPDATE, &json!({"key": share.as_str(), "nonce": nonce}))?.body);
+        return show(session, &client.put(UPDATE, &json!({"key": share.as_str(), "nonce": nonce}))?);
     }
     if arguments.share.is_some() {
         return Err(CliError::Usage("a share needs the -nonce of its generation; -status shows it".into()));
@@ -137,25 +139,25 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
     guide(session, &client, arguments)
 }
 
-fn status(client: &Client) -> Result<Value, CliError> {
+fn status(client: &Client) -> Result<Response, CliError> {
     let absent = || CliError::Absent("this server does not generate root tokens".into(), None);
-    client.get(ATTEMPT, &[])?.map(|answer| answer.body).ok_or_else(absent)
+    client.get(ATTEMPT, &[])?.ok_or_else(absent)
 }
 
 /// All steps for one who has everything that it takes, or to whose terminal the holders come.
 fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Result<(), CliError> {
-    let status = status(client)?;
-    let what = arguments.with.map(Seal::key).or(status["keyward_key"].as_str()).unwrap_or("share").to_owned();
-    if status["started"] == json!(true) {
+    let status: RootGeneration = status(client)?.decode();
+    let what = arguments.with.map(Seal::key).or(status.keyward_key.as_deref()).unwrap_or("share").to_owned();
+    if status.started == Some(true) {
         return Err(CliError::Server(format!(
             "a root generation is under way already, and whoever began it reads its token\n\
              to give it a {what}: keyward operator generate-root -nonce={} -\n\
              to end it and begin anew: keyward operator generate-root -cancel",
-            cell(&status["nonce"])
+            cell_of(&status.nonce)
         )));
     }
     if arguments.key_file.is_some() && what != "key file" {
-        let required = &status["required"];
+        let required = number(status.required);
         return Err(CliError::Usage(format!(
             "the key file is not enough here; what is needed: {what}, {required} of them"
         )));
@@ -170,9 +172,9 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
         Some(input::document("-")?)
     };
     let mut lines = given.as_deref().map(|text| text.lines().filter(|line| !line.trim().is_empty()));
-    let begun = client.put(ATTEMPT, &arguments.naming_seal(json!({})))?.body;
-    let otp = Secret::new(cell(&begun["otp"]));
-    let required = begun["required"].as_u64().unwrap_or(1);
+    let begun: RootGeneration = client.put(ATTEMPT, &arguments.naming_seal(json!({})))?.decode();
+    let otp = Secret::new(cell_of(&begun.otp));
+    let required = begun.required.unwrap_or(1);
     let mut progress = 0;
     loop {
         let key = match &mut lines {
@@ -181,10 +183,10 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
                 CliError::Usage(format!("too little was given: {what}, {required} of them, one a line"))
             }),
         };
-        let given = key.and_then(|key| Ok(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": begun["nonce"]}))?));
-        match given {
-            Ok(answer) if answer.body["complete"] == json!(true) => {
-                let token = decode(&cell(&answer.body["encoded_token"]), otp.expose())?;
+        let given = key.and_then(|key| Ok(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": begun.nonce}))?));
+        match given.map(|response| response.decode::<RootGeneration>()) {
+            Ok(answer) if answer.complete == Some(true) => {
+                let token = decode(&cell_of(&answer.encoded_token), otp.expose())?;
                 show_token(session, &token)?;
                 session.output.hint(
                     "\nThis token may do everything, for ever, and is not shown again.\n\
@@ -192,11 +194,11 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
                 );
                 return Ok(());
             }
-            Ok(answer) => progress = answer.body["progress"].as_u64().unwrap_or(progress),
+            Ok(answer) => progress = answer.progress.unwrap_or(progress),
             // Of several, nobody can say which one was wrong.
             Err(CliError::Refused(refusal)) if at_terminal && lines.is_none() && refusal.status == 400 => {
                 session.output.hint(CliError::Refused(refusal).explain().trim_end());
-                progress = self::status(client)?["progress"].as_u64().unwrap_or(0);
+                progress = self::status(client)?.decode::<RootGeneration>().progress.unwrap_or(0);
             }
             Err(error) => {
                 client.send(Method::Delete, ATTEMPT, &[], None).ok();
@@ -223,26 +225,20 @@ fn show_token(session: &mut Session, token: &Secret<String>) -> Result<(), CliEr
     session.output.rows(&json!({ "token": token.expose() }), &["Key", "Value"], &rows)
 }
 
-fn show(session: &mut Session, body: &Value) -> Result<(), CliError> {
-    let mut rows = Vec::new();
-    for (label, name) in [
-        ("Nonce", "nonce"),
-        ("Started", "started"),
-        ("Progress", "progress"),
-        ("Complete", "complete"),
-        ("Encoded Token", "encoded_token"),
-        ("OTP", "otp"),
-        ("OTP Length", "otp_length"),
-    ] {
-        let value = match name {
-            "progress" => format!("{}/{}", body["progress"], body["required"]),
-            _ => cell(&body[name]),
-        };
-        if !value.is_empty() && value != "0" {
-            rows.push(vec![label.to_owned(), value]);
-        }
-    }
-    session.output.rows(body, &["Key", "Value"], &rows)
+fn show(session: &mut Session, response: &Response) -> Result<(), CliError> {
+    let status: RootGeneration = response.decode();
+    let rows = [
+        ("Nonce", cell_of(&status.nonce)),
+        ("Started", cell_of(&status.started)),
+        ("Progress", format!("{}/{}", number(status.progress), number(status.required))),
+        ("Complete", cell_of(&status.complete)),
+        ("Encoded Token", cell_of(&status.encoded_token)),
+        ("OTP", cell_of(&status.otp)),
+        ("OTP Length", cell_of(&status.otp_length)),
+    ];
+    let rows = rows.into_iter().filter(|(_, value)| !value.is_empty() && value != "0");
+    let rows: Vec<_> = rows.map(|(label, value)| vec![label.to_owned(), value]).collect();
+    session.output.rows(&response.body, &["Key", "Value"], &rows)
 }
 
 #[cfg(test)]

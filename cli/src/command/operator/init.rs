@@ -1,14 +1,18 @@
 //! `operator init`: the keys of a new server.
 
 use clap::Args;
+use keyward_api::Hidden;
+use keyward_api::seals::{InitKeys, InitRequest};
+use keyward_api::status::InitStatus;
 use keyward_model::Secret;
-use keyward_sdk::Client;
-use serde_json::{Map, Value, json};
+use keyward_sdk::{Client, Response};
+use serde_json::{Value, json};
 
 use crate::command::Session;
+use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
 use crate::input;
-use crate::output::{Format, cell};
+use crate::output::Format;
 
 /// How the key is shared out.
 #[derive(Args, Debug, Default)]
@@ -46,8 +50,7 @@ fn status(session: &mut Session) -> Result<(), CliError> {
             return Err(CliError::Quiet(1));
         }
     };
-    let body = answer.map_or(Value::Null, |answer| answer.body);
-    match body["initialized"].as_bool() {
+    match answer.and_then(|answer| answer.decode::<InitStatus>().initialized) {
         Some(true) => session.output.say("the server is initialised"),
         _ => {
             session.output.say("the server is not initialised")?;
@@ -59,8 +62,8 @@ fn status(session: &mut Session) -> Result<(), CliError> {
 /// The keys of a server that was just initialised.
 pub(crate) struct NewKeys {
     client: Client,
-    asked: Value,
-    made: Value,
+    asked: InitRequest,
+    made: InitKeys,
 }
 
 impl NewKeys {
@@ -71,13 +74,14 @@ impl NewKeys {
     /// Refused, or the output cannot be written.
     pub(crate) fn make_and_show(session: &mut Session) -> Result<Self, CliError> {
         let client = session.client_with(None)?;
-        let (asked, made) = make_keys(&client, &Init::default())?;
+        let (asked, response) = make_keys(&client, &Init::default())?;
+        let made = response.decode();
         let lost = |error| not_shown(&asked, error);
         if session.output.format() == Format::Table {
             session.output.text(&format!("{}\n", shown(&made))).map_err(lost)?;
             session.output.hint("Keep all of that: it is not shown again.");
         } else {
-            session.output.begin_document("init", &made).map_err(lost)?;
+            session.output.begin_document("init", &response.body).map_err(lost)?;
         }
         Ok(Self { client, asked, made })
     }
@@ -88,69 +92,63 @@ impl NewKeys {
     /// Refused.
     pub(crate) fn unseal(&self) -> Result<Secret<String>, CliError> {
         let Self { client, asked, made } = self;
-        let mut keys = made["keys_base64"].as_array().into_iter().flatten().chain(asked.get("passphrase"));
-        while client.get("sys/seal-status", &[])?.is_some_and(|status| status.body["sealed"] == json!(true))
+        let mut keys = made.keys_base64.iter().chain(&asked.passphrase);
+        while super::seal_status(client)?.sealed == Some(true)
             && let Some(key) = keys.next()
         {
             client.put("sys/unseal", &json!({ "key": key }))?;
         }
-        Ok(Secret::new(cell(&made["root_token"])))
+        Ok(Secret::new(cell_of(&made.root_token)))
     }
 }
 
 /// What was asked, and the answer.
-fn make_keys(client: &Client, arguments: &Init) -> Result<(Value, Value), CliError> {
-    let status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |answer| answer.body);
-    let seal = &status["type"];
-    if seal == "keyfile" && status["initialized"] == json!(false) {
+fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response), CliError> {
+    let status = super::seal_status(client)?;
+    let seal = status.kind.as_deref().unwrap_or_default();
+    if seal == "keyfile" && status.initialized == Some(false) {
         arguments.refuse_key_shares()?;
     }
     let shamir = seal == "shamir";
-    let mut body = Map::new();
-    for (name, given, default) in [
-        ("secret_shares", arguments.key_shares, shamir.then_some(5)),
-        ("secret_threshold", arguments.key_threshold, shamir.then_some(3)),
-        ("recovery_shares", arguments.recovery_shares, None),
-        ("recovery_threshold", arguments.recovery_threshold, None),
-    ] {
-        if let Some(number) = given.or(default) {
-            body.insert(name.into(), number.into());
-        }
-    }
-    if seal == "passphrase" {
-        body.insert("passphrase".into(), input::new_secret("passphrase")?.as_str().into());
-    }
-    let asked = Value::Object(body);
-    let answer = client.put("sys/init", &asked)?.body;
+    let passphrase = (seal == "passphrase").then(|| input::new_secret("passphrase")).transpose()?;
+    let asked = InitRequest {
+        secret_shares: arguments.key_shares.or(shamir.then_some(5)),
+        secret_threshold: arguments.key_threshold.or(shamir.then_some(3)),
+        recovery_shares: arguments.recovery_shares,
+        recovery_threshold: arguments.recovery_threshold,
+        passphrase: passphrase.map(|passphrase| Hidden::new(passphrase.as_str())),
+    };
+    let answer = client.put("sys/init", &json!(asked))?;
     Ok((asked, answer))
 }
 
 /// Shares and root token, for people.
-fn shown(answer: &Value) -> String {
+fn shown(keys: &InitKeys) -> String {
     let mut text = String::new();
-    for (list, label) in [("keys_base64", "Unseal Key"), ("recovery_keys_base64", "Recovery Key")] {
-        for (index, share) in answer[list].as_array().into_iter().flatten().enumerate() {
-            text.push_str(&format!("{label} {}: {}\n", index + 1, cell(share)));
+    for (list, label) in [(&keys.keys_base64, "Unseal Key"), (&keys.recovery_keys_base64, "Recovery Key")] {
+        for (index, share) in list.iter().enumerate() {
+            text.push_str(&format!("{label} {}: {}\n", index + 1, cell_of(share)));
         }
     }
-    text + &format!("\nInitial Root Token: {}\n", cell(&answer["root_token"]))
+    text + &format!("\nInitial Root Token: {}\n", cell_of(&keys.root_token))
 }
 
 fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
     let mut like =
         json!({ "root_token": "", "keys": [], "keys_base64": [], "recovery_keys": [], "recovery_keys_base64": [] });
-    add_names_of_vault(&mut like, &Value::Null);
+    add_names_of_vault(&mut like, &InitKeys::default(), &InitRequest::default());
     session.output.check_field(&like)?;
     let (asked, mut answer) = make_keys(&session.client_with(None)?, arguments)?;
+    let keys: InitKeys = answer.decode();
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        add_names_of_vault(&mut answer, &asked);
-        return session.output.document(&answer).map_err(|error| not_shown(&asked, error));
+        add_names_of_vault(&mut answer.body, &keys, &asked);
+        return session.output.document(&answer.body).map_err(|error| not_shown(&asked, error));
     }
-    session.output.text(&shown(&answer)).map_err(|error| not_shown(&asked, error))?;
-    if answer["keys_base64"].as_array().is_none_or(Vec::is_empty) {
+    session.output.text(&shown(&keys)).map_err(|error| not_shown(&asked, error))?;
+    if keys.keys_base64.is_empty() {
         session.output.hint("\nThe root token is not shown again. Next: keyward login");
     } else {
-        let often = match asked["secret_threshold"].as_u64() {
+        let often = match asked.secret_threshold {
             Some(threshold @ 2..) => format!(", {threshold} times, each time with another share"),
             _ => String::new(),
         };
@@ -164,12 +162,12 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
 }
 
 /// The keys exist and could not be shown. WHY not the error of the output: a closed pipe ends other commands in silence.
-fn not_shown(asked: &Value, error: CliError) -> CliError {
+fn not_shown(asked: &InitRequest, error: CliError) -> CliError {
     let why = match error {
         CliError::Output(error) => error.kind().to_string(),
         other => other.explain().trim_start_matches("error: ").trim_end().to_owned(),
     };
-    let way_out = match asked.get("secret_shares") {
+    let way_out = match asked.secret_shares {
         Some(_) => "nobody can unseal it; it holds no data yet: stop it, empty its data folder, and begin again",
         None => "its key file or passphrase gives another root token: `keyward operator generate-root`",
     };
@@ -197,18 +195,16 @@ impl Init {
 }
 
 /// Adds the members that `vault operator init -format=json` writes, for scripts that read those.
-fn add_names_of_vault(answer: &mut Value, asked: &Value) {
-    let list = |name: &str| if answer[name].is_array() { answer[name].clone() } else { json!([]) };
-    let number = |name: &str, whole: u64| asked[name].as_u64().unwrap_or(whole);
+fn add_names_of_vault(answer: &mut Value, keys: &InitKeys, asked: &InitRequest) {
     let added = json!({
-        "unseal_keys_b64": list("keys_base64"),
-        "unseal_keys_hex": list("keys"),
-        "unseal_shares": number("secret_shares", 1),
-        "unseal_threshold": number("secret_threshold", 1),
-        "recovery_keys_b64": list("recovery_keys_base64"),
-        "recovery_keys_hex": list("recovery_keys"),
-        "recovery_keys_shares": number("recovery_shares", 0),
-        "recovery_keys_threshold": number("recovery_threshold", 0),
+        "unseal_keys_b64": keys.keys_base64,
+        "unseal_keys_hex": keys.keys,
+        "unseal_shares": asked.secret_shares.unwrap_or(1),
+        "unseal_threshold": asked.secret_threshold.unwrap_or(1),
+        "recovery_keys_b64": keys.recovery_keys_base64,
+        "recovery_keys_hex": keys.recovery_keys,
+        "recovery_keys_shares": asked.recovery_shares.unwrap_or(0),
+        "recovery_keys_threshold": asked.recovery_threshold.unwrap_or(0),
     });
     if let (Some(answer), Value::Object(added)) = (answer.as_object_mut(), added) {
         answer.extend(added);

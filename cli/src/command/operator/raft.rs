@@ -1,12 +1,13 @@
 //! `operator raft`: members and backups, under the names that `vault` has for them.
 
 use clap::Subcommand;
+use keyward_api::cluster::{Member, Members};
 use serde_json::{Value, json};
 
 use super::{backup, restore};
 use crate::command::Session;
+use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
-use crate::output::cell;
 
 /// What to do with them.
 #[derive(Subcommand, Debug)]
@@ -44,34 +45,31 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 
 /// Shows the members in the shape that scripts for `vault` read.
 fn list_peers(session: &mut Session) -> Result<(), CliError> {
-    let Some(answer) = session.client()?.get("sys/cluster/members", &[])? else {
+    let Some((data, _)) = super::read_data::<Members>(&session.client()?, "sys/cluster/members")? else {
         return Err(CliError::Absent("this server does not know members".into(), None));
     };
-    let peers = peers(&answer.body["data"]);
-    let rows: Vec<_> = peers
-        .iter()
-        .map(|peer| {
-            let state = if peer["leader"] == json!(true) { "leader" } else { "follower" };
-            vec![cell(&peer["node_id"]), cell(&peer["address"]), state.to_owned(), cell(&peer["voter"])]
-        })
-        .collect();
-    let document = json!({"data": {"config": {"servers": peers}}});
+    let row = |member: &Member| {
+        let state = if member.leader { "leader" } else { "follower" };
+        vec![cell_of(&node_id(member)), cell_of(&member.node_address), state.to_owned(), member.is_voter().to_string()]
+    };
+    let rows: Vec<_> = data.members.iter().map(row).collect();
+    let document = json!({"data": {"config": {"servers": peers(&data)}}});
     session.output.rows(&document, &["Node", "Address", "State", "Voter"], &rows)
 }
 
-fn peers(data: &Value) -> Vec<Value> {
-    let members = data["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let first = |member: &Value, names: [&str; 3]| {
-        names.iter().map(|name| &member[*name]).find(|value| !value.is_null()).cloned().unwrap_or_default()
-    };
-    members
+fn node_id(member: &Member) -> Option<&String> {
+    member.name.as_ref().or(member.id.as_ref()).or(member.raft_id.as_ref())
+}
+
+fn peers(data: &Members) -> Vec<Value> {
+    data.members
         .iter()
         .map(|member| {
             json!({
-                "node_id": first(member, ["name", "id", "raft_id"]),
-                "address": member["node_address"],
-                "leader": member["leader"] == json!(true),
-                "voter": member["role"] == "voter",
+                "node_id": node_id(member),
+                "address": member.node_address,
+                "leader": member.leader,
+                "voter": member.is_voter(),
             })
         })
         .collect()
@@ -88,7 +86,7 @@ mod tests {
             {"id": null, "raft_id": "2", "name": null, "role": "learner", "leader": false, "node_address": "h:2"},
         ]});
         assert_eq!(
-            Value::Array(peers(&data)),
+            Value::Array(peers(&keyward_api::decode(&data))),
             json!([
                 {"node_id": "one", "address": "h:1", "leader": true, "voter": true},
                 {"node_id": "2", "address": "h:2", "leader": false, "voter": false},

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use keyward_api::status::LeaderStatus;
 use keyward_model::Timestamp;
 use keyward_model::{OsEntropy, SystemClock};
 use keyward_sdk::{Client, Error, Fault, Setting, Target, Trust};
@@ -15,6 +16,7 @@ use keyward_server::boot::recovery::{Other, Role, Stopped};
 use reqwest::Url;
 use serde_json::{Value, json};
 
+use crate::command::operator::cells::number;
 use crate::command::{Session, server};
 use crate::error::CliError;
 use crate::input;
@@ -137,9 +139,7 @@ fn ask_api(address: String) -> Seen {
         timeout: PATIENCE,
     });
     match client.and_then(|client| client.get("sys/leader", &[])) {
-        Ok(Some(answer)) if answer.body["leader_address"].as_str().is_some_and(|leader| !leader.is_empty()) => {
-            Seen::HasLeader
-        }
+        Ok(Some(answer)) if answer.decode::<LeaderStatus>().has_leader() => Seen::HasLeader,
         Err(Error::Unreachable(why)) => match why.fault {
             Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute => Seen::Silent,
             Fault::UnknownHost => Seen::Unasked,

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use keyward_model::Id;
+use keyward_api::backup::BackupStatus;
 use keyward_backup::destination::Name;
 use keyward_backup::endpoints::status::TEXT_CHARS_MAX;
-use keyward_backup::format as format;
+use keyward_backup::format;
 use keyward_backup::format::BackupError;
 use keyward_backup::format::Manifest;
 use keyward_backup::format::Summary;
+use keyward_model::Id;
 use keyward_model::text::printable;
 use keyward_node::config::Config;
 use keyward_node::config::SealKind;
@@ -111,8 +112,8 @@ fn scheduled(client: &Client, config: Option<&Config>) -> Result<String, CliErro
     if let Some(destination) = config.and_then(|config| config.backup.destination.as_ref()) {
         return Ok(destination.to_string());
     }
-    let status = client.get("sys/backups/status", &[])?.map_or(Value::Null, |answer| answer.body);
-    status["data"]["schedule"]["destination"].as_str().map(str::to_owned).ok_or_else(|| {
+    let status = client.get("sys/backups/status", &[])?.and_then(|response| response.data::<BackupStatus>());
+    status.and_then(|status| status.schedule?.destination).ok_or_else(|| {
         CliError::Usage("the server has no backup schedule: name a backup, a folder or s3://bucket/prefix".into())
     })
 }

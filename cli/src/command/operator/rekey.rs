@@ -5,6 +5,7 @@ pub(super) mod ceremony;
 use std::path::PathBuf;
 
 use clap::Args;
+use keyward_api::seals::Seals;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
@@ -100,7 +101,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Rekey) -> Result<(), CliErr
     if arguments.nonce.is_some() || (arguments.verify && !arguments.proof.init) {
         return ceremony::contribute(session, &client, arguments);
     }
-    let seals = seals::read(&client)?;
+    let (seals, _) = seals::read(&client)?;
     let mut regular = vec![Seal::KeyFile, Seal::Shamir, Seal::Passphrase];
     regular.retain(|seal| seal.find(&seals).is_some());
     let only = |otherwise: &str| match regular[..] {
@@ -129,12 +130,13 @@ pub(crate) fn run(session: &mut Session, arguments: &Rekey) -> Result<(), CliErr
 
 impl NewKeys {
     /// The request that gives `seal` these keys.
-    pub(super) fn request(&self, seal: Seal, seals: &Value) -> Result<Value, CliError> {
+    pub(super) fn request(&self, seal: Seal, seals: &Seals) -> Result<Value, CliError> {
         let mut request = json!({ "seal": seal.name(), "require_verification": true });
         if matches!(seal, Seal::Shamir | Seal::Recovery) {
-            let now = |field: &str| seal.find(seals).and_then(|seal| seal[field].as_u64());
-            request["secret_shares"] = self.key_shares.or(now("shares")).unwrap_or(5).into();
-            request["secret_threshold"] = self.key_threshold.or(now("threshold")).unwrap_or(3).into();
+            let current = seal.find(seals);
+            request["secret_shares"] = self.key_shares.or(current.and_then(|seal| seal.shares)).unwrap_or(5).into();
+            request["secret_threshold"] =
+                self.key_threshold.or(current.and_then(|seal| seal.threshold)).unwrap_or(3).into();
         } else if self.key_shares.or(self.key_threshold).is_some() {
             let text = format!("a {} has no shares: name the seal `shamir` or `recovery`", seal.key());
             return Err(CliError::Usage(text));

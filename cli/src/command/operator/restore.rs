@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use keyward_model::SecretBytes;
+use keyward_api::Hidden;
+use keyward_api::backup::{RestoreCheck, Restored, Resumed};
 use keyward_backup::format::Summary;
+use keyward_model::SecretBytes;
 use keyward_sdk::Error;
 use serde_json::{Value, json};
 
@@ -15,7 +17,7 @@ use super::backup::{self, SNAPSHOT, keys};
 use super::destination::Settings;
 use crate::command::Session;
 use crate::error::CliError;
-use crate::output::{Format, cell};
+use crate::output::Format;
 
 /// What `status` and a restore say about the pause.
 pub(crate) const PAUSED: &str = "The cluster is paused: it serves its own data, but calls no other store, rotates nothing and makes no \
@@ -69,7 +71,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
         return secrets::run(session, arguments, file, &summary.manifest, path);
     }
     let client = session.client_with(None)?.plain();
-    let has_key = client.post("sys/restore/check", &json!(summary.manifest))?.body["key_file_opens"] == true;
+    let has_key = client.post("sys/restore/check", &json!(summary.manifest))?.decode::<RestoreCheck>().key_file_opens;
     let (keys, source): (Vec<SecretBytes>, String) = match arguments.key_file.as_deref() {
         None if has_key => (Vec::new(), "The node's own key file opens it.".into()),
         None if arguments.unseal_later => (Vec::new(), "No key is at hand: the node will be sealed.".into()),
@@ -91,7 +93,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
             );
         }
     })?;
-    let text = report(&done.body, arguments.revoke_tokens, began);
+    let text = report(&done.decode(), arguments.revoke_tokens, began);
     document["restored"] = done.body;
     conclude(session, &document, &text)
 }
@@ -102,16 +104,15 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
 /// The backup is not sound, or the server refuses.
 pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), CliError> {
     let (client, began) = (session.client()?.plain(), Instant::now());
-    let status = || Ok::<_, CliError>(client.get("sys/seal-status", &[])?.map_or(Value::Null, |answer| answer.body));
-    if status()?["initialized"] == false {
+    if super::seal_status(&client)?.initialized == Some(false) {
         return Err(CliError::Usage(
             "this node is not initialised, and need not be: use `keyward operator restore`".into(),
         ));
     }
     introduce(session, &arguments.file.to_string_lossy(), &arguments.file)?;
     client.upload(&format!("{SNAPSHOT}{}", if arguments.force { "-force" } else { "" }), &[], &arguments.file, &[])?;
-    let status = status()?;
-    conclude(session, &status, &report(&status, false, began))
+    let status = client.get("sys/seal-status", &[])?.map_or(Value::Null, |answer| answer.body);
+    conclude(session, &status, &report(&keyward_api::decode(&status), false, began))
 }
 
 /// Ends the pause after a restore.
@@ -119,8 +120,8 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
 /// # Errors
 /// Refused.
 pub(crate) fn resume(session: &mut Session) -> Result<(), CliError> {
-    let data = session.client()?.plain().post("sys/resume", &json!({}))?.body["data"].take();
-    let text = if data["was_paused"] == true { "the cluster is resumed" } else { "the cluster was not paused" };
+    let (resumed, data) = super::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &json!({}))?);
+    let text = if resumed.was_paused { "the cluster is resumed" } else { "the cluster was not paused" };
     conclude(session, &data, text)
 }
 
@@ -140,25 +141,24 @@ fn introduce(session: &mut Session, name: &str, file: &Path) -> Result<Summary, 
 }
 
 /// What the operator has to know and to do after a restore.
-fn report(done: &Value, revoked: bool, began: Instant) -> String {
-    let identity = done["cluster_id"].as_str().map_or("a new cluster".into(), |id| format!("the new cluster {id}"));
+fn report(done: &Restored, revoked: bool, began: Instant) -> String {
+    let identity = done.cluster_id.as_ref().map_or("a new cluster".into(), |id| format!("the new cluster {id}"));
     let mut lines = vec![
         format!("Restored in {:.1} s as {identity}.\n", began.elapsed().as_secs_f64()),
         "Old nodes and join tokens are void. Add nodes with empty data folders: keyward operator join-token".to_owned(),
     ];
-    lines.push(match (revoked, done["root_token"].as_str()) {
+    lines.push(match (revoked, done.root_token.as_ref().map(Hidden::expose)) {
         (false, _) => "Tokens and leases go on as of the backup: tokens that were revoked since then work again.\n\
                        Revoke those again; `operator restore -revoke-tokens` into an empty node ends all tokens."
             .to_owned(),
         (true, Some(token)) => format!("All tokens are revoked. The new root token is not shown again: {token}"),
         (true, None) => "All tokens are revoked. For a root token: keyward operator generate-root".to_owned(),
     });
-    if !done["new_key_file"].is_null() {
-        let path = cell(&done["new_key_file"]);
+    if let Some(path) = done.new_key_file.as_ref().map(cell_of) {
         lines.push(format!("The node unseals by its own key file from now on. Copy it to a safe place: {path}"));
     }
     lines.push(PAUSED.to_owned());
-    if done["sealed"] == true {
+    if done.sealed {
         lines.push("\nThe node is sealed. First, with the keys of the backup: keyward operator unseal".to_owned());
     }
     lines.join("\n")

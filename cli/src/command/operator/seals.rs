@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
+use keyward_api::seals::{SealInfo, Seals};
 use keyward_sdk::Client;
 use keyward_sdk::time::pause;
 use serde_json::{Value, json};
 
 use super::rekey::{NewKeys, Proof, ceremony};
 use crate::command::Session;
+use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
-use crate::output::cell;
 
 /// How often, and at what interval, the command looks whether the nodes have enrolled their key files.
 const ROLLOUT_POLLS: usize = 25;
@@ -76,8 +77,8 @@ impl Seal {
     }
 
     /// Its entry in what [`read`] gave.
-    pub(super) fn find(self, seals: &Value) -> Option<&Value> {
-        seals["seals"].as_array()?.iter().find(|seal| seal["name"] == self.name())
+    pub(super) fn find(self, seals: &Seals) -> Option<&SealInfo> {
+        seals.seals.iter().find(|seal| seal.name.as_deref() == Some(self.name()))
     }
 }
 
@@ -87,9 +88,9 @@ impl Seal {
 /// Refused, or arguments that cannot be used.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
-    let seals = read(&client)?;
+    let (seals, document) = read(&client)?;
     let (request, proof) = match command {
-        Command::List => return list(session, &seals),
+        Command::List => return list(session, &seals, &document),
         Command::Add { seal, .. } if seal.find(&seals).is_some() => {
             let name = seal.name();
             return Err(CliError::Server(format!(
@@ -103,10 +104,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     ceremony::begin(session, &client, request, proof)
 }
 
-/// The data of `sys/seals`.
-pub(super) fn read(client: &Client) -> Result<Value, CliError> {
+/// Reads the data of `sys/seals`, both decoded and as sent.
+pub(super) fn read(client: &Client) -> Result<(Seals, Value), CliError> {
     let absent = || CliError::Absent("this server cannot change its seals: upgrade it".into(), None);
-    client.get("sys/seals", &[])?.map(|mut answer| answer.body["data"].take()).ok_or_else(absent)
+    super::read_data(client, "sys/seals")?.ok_or_else(absent)
 }
 
 /// Waits a few seconds for the nodes to enrol their new key files, and says which have not.
@@ -115,8 +116,8 @@ pub(super) fn await_key_files(session: &mut Session, client: &Client) {
     for _ in 0..ROLLOUT_POLLS {
         pause(ROLLOUT_PAUSE);
         // The change is made; a holder's token may lack the right to list the seals.
-        waiting =
-            read(client).map_or(Some("`keyward operator seals list` shows the progress.".into()), |s| pending(&s));
+        waiting = read(client)
+            .map_or(Some("`keyward operator seals list` shows the progress.".into()), |(seals, _)| pending(&seals));
         if waiting.is_none() {
             break;
         }
@@ -128,32 +129,32 @@ pub(super) fn await_key_files(session: &mut Session, client: &Client) {
     );
 }
 
-fn pending(seals: &Value) -> Option<String> {
-    let nodes = seals["pending_key_files"].as_array().filter(|nodes| !nodes.is_empty())?;
+fn pending(seals: &Seals) -> Option<String> {
+    let nodes = Some(&seals.pending_key_files).filter(|nodes| !nodes.is_empty())?;
     Some(format!(
         "No new key file yet on: {}. The old keys stay valid until then.\n\
          Start and unseal these nodes; if they are unsealed, their logs name the cause.",
-        nodes.iter().map(cell).collect::<Vec<_>>().join(", ")
+        nodes.iter().map(cell_of).collect::<Vec<_>>().join(", ")
     ))
 }
 
-fn list(session: &mut Session, seals: &Value) -> Result<(), CliError> {
-    let row = |seal: &Value| {
-        let name = cell(&seal["name"]);
+fn list(session: &mut Session, seals: &Seals, document: &Value) -> Result<(), CliError> {
+    let row = |seal: &SealInfo| {
+        let name = cell_of(&seal.name);
         let keys = match name.as_str() {
             "keyfile" => "a key file on each node".to_owned(),
             "passphrase" => "the passphrase".to_owned(),
-            _ => format!("{} of {} shares", seal["threshold"], seal["shares"]),
+            _ => format!("{} of {} shares", number(seal.threshold), number(seal.shares)),
         };
         let state = match name.as_str() {
             "previous" => "ends after an hour, or with `keyward operator seals check`",
-            _ if seal["retiring"] == true => "ends when every node has its key file",
+            _ if seal.retiring => "ends when every node has its key file",
             _ => "active",
         };
         vec![name, keys, state.to_owned()]
     };
-    let rows: Vec<_> = seals["seals"].as_array().into_iter().flatten().map(row).collect();
-    session.output.rows(seals, &["Seal", "Opened By", "State"], &rows)?;
+    let rows: Vec<_> = seals.seals.iter().map(row).collect();
+    session.output.rows(document, &["Seal", "Opened By", "State"], &rows)?;
     if let Some(text) = pending(seals) {
         session.output.hint(&text);
     }

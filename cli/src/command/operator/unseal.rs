@@ -59,8 +59,8 @@ pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), Cl
 const PROMPT: &str = "unseal key or passphrase";
 
 fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroizing<String>, CliError> {
-    let status = client.get("sys/seal-status", &[]).ok().flatten().map_or(Value::Null, |answer| answer.body);
-    let has_other = status["n"].as_u64() > Some(1) || status["keyward_seals"].get(1).is_some();
+    let status = super::seal_status(client).unwrap_or_default();
+    let has_other = status.shares > Some(1) || status.keyward_seals.len() > 1;
     // Recovery shares are for a server that its file does not open any more, also if there is one.
     if given.is_none()
         && has_other
@@ -69,7 +69,7 @@ fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroi
     {
         return Ok(share);
     }
-    let by_file = given.is_some() || (status["type"] == "keyfile" && status["sealed"] == json!(true));
+    let by_file = given.is_some() || (status.kind.as_deref() == Some("keyfile") && status.sealed == Some(true));
     match by_file.then(|| key_file(session, client, given)) {
         Some(Err(_)) if given.is_none() && has_other => input::secret("recovery share, unseal key or passphrase"),
         Some(found) => found,
@@ -116,7 +116,7 @@ pub(super) fn key_file(
 pub(crate) fn seal(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?;
     client.put("sys/seal", &json!({}))?;
-    let status = client.get("sys/seal-status", &[]).ok().flatten().map_or(Value::Null, |answer| answer.body);
-    let place = if status["type"] == "keyfile" { " on its own machine" } else { "" };
+    let status = super::seal_status(&client).unwrap_or_default();
+    let place = if status.kind.as_deref() == Some("keyfile") { " on its own machine" } else { "" };
     session.output.say(&format!("the server is sealed; `keyward operator unseal`{place} opens it again"))
 }

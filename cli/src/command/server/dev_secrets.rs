@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use keyward_server::boot::Running;
 use keyward_node::config::Config;
+use keyward_server::boot::Running;
 use serde_json::json;
 
 use crate::error::CliError;

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_sdk::Method;
-use keyward_server::boot::{self, Dev, Running};
 use keyward_node::config;
 use keyward_node::config::Config;
 use keyward_node::config::Tls;
 use keyward_node::files;
 use keyward_node::telemetry;
+use keyward_sdk::Method;
+use keyward_server::boot::{self, Dev, Running};
 use serde_json::json;
 use tempfile::TempDir;
 

@@ -1,43 +1,43 @@
 //! What `status` shows of `sys/backups/status`.
 
-use serde_json::Value;
+use keyward_api::backup::BackupStatus;
 
-use crate::output::{cell, duration};
+use crate::command::operator::cells::{cell_of, number};
+use crate::output::duration;
 
-/// Labels and values; none if the server did not tell.
-pub(super) fn rows(status: &Value, is_paused: bool) -> Vec<(&'static str, String)> {
-    if !status.is_object() {
-        return Vec::new();
-    }
-    let part = |name: &str| status.get(name).filter(|part| part.is_object());
-    let backup = part("last_backup").map(|last| {
-        let mib = (last["bytes"].as_f64().unwrap_or_default() / 1_048_576.0).max(0.1);
-        format!("{}, {mib:.1} MiB, {}", ago(last), if last["scheduled"] == true { "scheduled" } else { "manual" })
+/// Returns labels and values.
+pub(super) fn rows(status: &BackupStatus, is_paused: bool) -> Vec<(&'static str, String)> {
+    let backup = status.last_backup.as_ref().map(|last| {
+        let mib = (last.bytes.unwrap_or_default() as f64 / 1_048_576.0).max(0.1);
+        format!("{}, {mib:.1} MiB, {}", ago(last.age_s), if last.scheduled { "scheduled" } else { "manual" })
     });
     let mut rows = vec![("Last Backup", backup.unwrap_or_else(|| "never".into()))];
-    rows.extend(part("schedule").map(|schedule| {
+    rows.extend(status.schedule.as_ref().map(|schedule| {
         let next = if is_paused {
             "after `keyward operator resume`".into()
-        } else if status["overdue"] == true {
+        } else if status.overdue {
             "OVERDUE".into()
         } else {
-            cell(&schedule["next"])
+            cell_of(&schedule.next)
         };
-        ("Next Backup", format!("{next}, to {}", cell(&schedule["destination"])))
+        ("Next Backup", format!("{next}, to {}", cell_of(&schedule.destination)))
     }));
     rows.extend(
-        part("failure").map(|failure| ("Backup Failed", format!("{}: {}", ago(failure), cell(&failure["error"])))),
+        status
+            .failure
+            .as_ref()
+            .map(|failure| ("Backup Failed", format!("{}: {}", ago(failure.age_s), cell_of(&failure.error)))),
     );
-    let rehearsal = part("last_rehearsal").map(|last| match last["seconds"].as_f64() {
-        Some(seconds) if last["ok"] == true => format!("{}, {} entries in {seconds:.1} s", ago(last), last["entries"]),
-        _ => format!("{}, FAILED: {}", ago(last), cell(&last["error"])),
+    let rehearsal = status.last_rehearsal.as_ref().map(|last| match last.seconds {
+        Some(seconds) if last.ok => format!("{}, {} entries in {seconds:.1} s", ago(last.age_s), number(last.entries)),
+        _ => format!("{}, FAILED: {}", ago(last.age_s), cell_of(&last.error)),
     });
     rows.push(("Last Rehearsal", rehearsal.unwrap_or_else(|| "never".into())));
     rows
 }
 
-fn ago(event: &Value) -> String {
-    match event["age_s"].as_u64().unwrap_or_default() {
+fn ago(age_s: Option<u64>) -> String {
+    match age_s.unwrap_or_default() {
         seconds @ ..60 => format!("{seconds}s ago"),
         seconds @ ..172_800 => format!("{} ago", duration(seconds - seconds % 60)),
         seconds => format!("{} days ago", seconds / 86_400),

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use keyward_api::audit::{Heads, Resolved};
 use keyward_core::audit::references;
 use keyward_sdk::Error;
 use serde_json::{Value, json};
@@ -48,7 +49,7 @@ impl Names {
                 );
             }
         })?;
-        let references = strings(&told.body["data"]["refs"]);
+        let references = told.data::<Resolved>().unwrap_or_default().refs;
         if references.is_empty() {
             return Err(CliError::Unexpected("the server names no reference".into()));
         }
@@ -82,8 +83,8 @@ impl Names {
         }
         let told =
             session.client().and_then(|client| Ok(client.post(RESOLVE, &json!({ "refs": refs, "tokens": tokens }))?));
-        let data = match told {
-            Ok(told) => told.body["data"].clone(),
+        let mut data: Resolved = match told {
+            Ok(told) => told.data().unwrap_or_default(),
             Err(error) => {
                 self.silent = true;
                 let why = error.explain();
@@ -95,14 +96,12 @@ impl Names {
             }
         };
         for one in refs {
-            let name = data["uris"][&one].as_str().map(str::to_owned);
+            let name = data.uris.remove(&one).flatten();
             self.secrets.insert(one, name);
         }
         for one in tokens {
-            let told = &data["tokens"][&one];
-            let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
-            let token =
-                told.is_object().then(|| Token { accessor: text("accessor"), display_name: text("display_name") });
+            let token = data.tokens.remove(&one).flatten();
+            let token = token.map(|token| Token { accessor: token.accessor, display_name: token.display_name });
             self.tokens.insert(one, token);
         }
     }
@@ -131,17 +130,12 @@ pub(super) fn token(record: &Value) -> Option<&str> {
     record["auth"]["token_jti_hash"].as_str()
 }
 
-fn strings(list: &Value) -> Vec<String> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
-}
-
 /// The names of the nodes by their ids, of a cluster that has some.
 fn nodes(session: &Session) -> Option<HashMap<String, String>> {
     let told = session.client().ok()?.get("sys/audit-heads", &[]).ok()??;
-    let heads = told.body["data"]["heads"].as_array()?.clone();
-    let named = heads.iter().filter_map(|head| {
-        let (node, _) = head["stream"].as_str()?.rsplit_once('-')?;
-        Some((node.to_owned(), head["name"].as_str()?.to_owned()))
+    let named = told.data::<Heads>()?.heads.into_iter().filter_map(|head| {
+        let (node, _) = head.stream.as_deref()?.rsplit_once('-')?;
+        Some((node.to_owned(), head.name?))
     });
     Some(named.collect())
 }

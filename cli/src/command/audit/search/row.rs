@@ -1,7 +1,7 @@
 //! A record in a table, and as JSON.
 
-use keyward_model::secret_uri;
 use keyward_core::audit::references;
+use keyward_model::secret_uri;
 use keyward_model::text::printable;
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keyward_model::SecretBytes;
 use keyward_backup::format::Manifest;
+use keyward_model::SecretBytes;
 
 use crate::error::CliError;
 use crate::input;

@@ -3,17 +3,20 @@
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
+use keyward_api::decode;
+use keyward_api::seals::RekeyStatus;
 use keyward_sdk::{Client, Error, Method};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::{Proof, Rekey};
 use crate::command::Session;
+use crate::command::operator::cells::{cell_of, number};
 use crate::command::operator::seals::{self, Seal};
 use crate::command::operator::unseal::key_file;
 use crate::error::CliError;
 use crate::input;
-use crate::output::{Format, cell};
+use crate::output::Format;
 
 const INIT: &str = "sys/rekey/init";
 const UPDATE: &str = "sys/rekey/update";
@@ -25,48 +28,50 @@ type Keys = Vec<Zeroizing<String>>;
 
 /// Begins the change that `request` describes and, unless `-init` was given, goes through its steps.
 pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, proof: &Proof) -> Result<(), CliError> {
-    let running = status(client, false)?;
-    if running["started"] == true {
+    let running: RekeyStatus = decode(&status(client, false)?);
+    if running.started == Some(true) {
         return Err(CliError::Server(format!(
             "a rekey is in progress: {}\nsee it with `keyward operator rekey -status`, or end it with -cancel",
-            cell(&running["keyward_change"])
+            cell_of(&running.keyward_change)
         )));
     }
     if let Some(with) = proof.with.or(proof.key_file.as_ref().map(|_| Seal::KeyFile)) {
         request["with"] = with.name().into();
     }
-    let begun = client.put(INIT, &request)?.body;
+    let response = client.put(INIT, &request)?;
+    let begun: RekeyStatus = response.decode();
     if proof.init {
-        show(session, &begun)?;
-        session.output.hint(&format!("\nEach holder runs: keyward operator rekey -nonce={}", cell(&begun["nonce"])));
+        show(session, &response.body)?;
+        session.output.hint(&format!("\nEach holder runs: keyward operator rekey -nonce={}", cell_of(&begun.nonce)));
         return Ok(());
     }
-    let (what, required) = (cell(&begun["keyward_key"]), begun["required"].as_u64().unwrap_or(1));
+    let (what, required) = (cell_of(&begun.keyward_key), begun.required.unwrap_or(1));
     let authorised = read_keys(session, client, &what, required, proof)
-        .and_then(|keys| send(session, client, UPDATE, &begun["nonce"], &keys))
-        .and_then(|answer| match answer["complete"].as_bool() {
-            Some(true) => Ok(answer),
-            _ => Err(CliError::Usage(format!("too few keys: {required} are needed ({what}), one a line"))),
+        .and_then(|keys| send(session, client, UPDATE, begun.nonce.as_deref(), &keys))
+        .and_then(|answer| match decode::<RekeyStatus>(&answer).complete {
+            true => Ok(answer),
+            false => Err(CliError::Usage(format!("too few keys: {required} are needed ({what}), one a line"))),
         });
     let answer = authorised.inspect_err(|_| {
         // Somebody else may have begun another rekey meanwhile.
-        if status(client, false).is_ok_and(|now| now["nonce"] == begun["nonce"]) {
+        if status(client, false).is_ok_and(|now| decode::<RekeyStatus>(&now).nonce == begun.nonce) {
             client.send(Method::Delete, INIT, &[], None).ok();
         }
     })?;
     report(session, client, &begun, &answer)?;
-    if answer["verification_required"] != true || !input::is_attended() {
+    let RekeyStatus { verification_required, verification_nonce, .. } = decode(&answer);
+    if !verification_required || !input::is_attended() {
         return Ok(());
     }
-    let keys = read_keys(session, client, NEW_SHARE, begun["t"].as_u64().unwrap_or(1), proof)?;
-    let answer = send(session, client, VERIFY, &answer["verification_nonce"], &keys)?;
+    let keys = read_keys(session, client, NEW_SHARE, begun.threshold.unwrap_or(1), proof)?;
+    let answer = send(session, client, VERIFY, verification_nonce.as_deref(), &keys)?;
     report(session, client, &begun, &answer)
 }
 
 /// Gives keys to the rekey in progress: present ones, or with `-verify` new shares.
 pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rekey) -> Result<(), CliError> {
-    let running = status(client, false)?;
-    if running["started"] != true {
+    let running: RekeyStatus = decode(&status(client, false)?);
+    if running.started != Some(true) {
         return Err(CliError::Server(
             "no rekey is in progress: it is complete, was cancelled, or ended with a restart or a change of leader\n\
              `keyward operator seals check` tells whether keys are valid"
@@ -74,9 +79,9 @@ pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rek
         ));
     }
     let (path, what) =
-        if arguments.verify { (VERIFY, NEW_SHARE.into()) } else { (UPDATE, cell(&running["keyward_key"])) };
+        if arguments.verify { (VERIFY, NEW_SHARE.into()) } else { (UPDATE, cell_of(&running.keyward_key)) };
     if input::is_attended() {
-        session.output.hint(&format!("This key agrees to: {}", cell(&running["keyward_change"])));
+        session.output.hint(&format!("This key agrees to: {}", cell_of(&running.keyward_change)));
     }
     let keys = match arguments.key.as_deref() {
         None | Some("-") => read_keys(session, client, &what, 1, &arguments.proof)?,
@@ -85,8 +90,8 @@ pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rek
             vec![Zeroizing::new(key.trim().to_owned())]
         }
     };
-    let nonce = arguments.nonce.as_deref().map_or_else(|| running["verification_nonce"].clone(), Value::from);
-    let answer = send(session, client, path, &nonce, &keys)?;
+    let nonce = arguments.nonce.as_deref().or(running.verification_nonce.as_deref());
+    let answer = send(session, client, path, nonce, &keys)?;
     report(session, client, &running, &answer)
 }
 
@@ -102,20 +107,23 @@ pub(super) fn status(client: &Client, verification: bool) -> Result<Value, CliEr
 }
 
 /// Prints what [`status`] gave.
-pub(super) fn show(session: &mut Session, status: &Value) -> Result<(), CliError> {
-    let text = |name: &str| status[name].as_str().unwrap_or_default().to_owned();
-    let shares = if status["n"] == 0 { String::new() } else { format!("{} of {}", status["t"], status["n"]) };
+pub(super) fn show(session: &mut Session, body: &Value) -> Result<(), CliError> {
+    let status: RekeyStatus = decode(body);
+    let shares = match status.shares {
+        Some(0) => String::new(),
+        shares => format!("{} of {}", number(status.threshold), number(shares)),
+    };
     let rows = [
-        ("Started", cell(&status["started"])),
-        ("Change", text("keyward_change")),
-        ("Nonce", text("nonce")),
-        ("Needs", text("keyward_key")),
-        ("Progress", format!("{}/{}", status["progress"], status.get("required").unwrap_or(&status["t"]))),
+        ("Started", cell_of(&status.started)),
+        ("Change", status.keyward_change.unwrap_or_default()),
+        ("Nonce", status.nonce.unwrap_or_default()),
+        ("Needs", status.keyward_key.unwrap_or_default()),
+        ("Progress", format!("{}/{}", number(status.progress), number(status.required.or(status.threshold)))),
         ("New Shares", shares),
-        ("Verification Nonce", text("verification_nonce")),
+        ("Verification Nonce", status.verification_nonce.unwrap_or_default()),
     ];
     let rows = rows.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| vec![name.into(), value]);
-    session.output.rows(status, &["Key", "Value"], &rows.collect::<Vec<_>>())
+    session.output.rows(body, &["Key", "Value"], &rows.collect::<Vec<_>>())
 }
 
 /// The key file, `count` keys from the terminal, or all lines of `-key-file` or of standard input.
@@ -141,7 +149,13 @@ fn read_keys(session: &Session, client: &Client, what: &str, count: u64, proof: 
 }
 
 /// Sends keys until the phase is complete; gives the last answer.
-fn send(session: &mut Session, client: &Client, path: &str, nonce: &Value, keys: &Keys) -> Result<Value, CliError> {
+fn send(
+    session: &mut Session,
+    client: &Client,
+    path: &str,
+    nonce: Option<&str>,
+    keys: &Keys,
+) -> Result<Value, CliError> {
     let mut answer = Value::Null;
     for key in keys {
         let sent = client.put(path, &json!({ "key": key.as_str(), "nonce": nonce })).inspect_err(|error| {
@@ -154,7 +168,7 @@ fn send(session: &mut Session, client: &Client, path: &str, nonce: &Value, keys:
             }
         });
         answer = sent?.body;
-        if answer["complete"] == true {
+        if decode::<RekeyStatus>(&answer).complete {
             break;
         }
     }
@@ -162,30 +176,32 @@ fn send(session: &mut Session, client: &Client, path: &str, nonce: &Value, keys:
 }
 
 /// Prints the answer to a key: progress, new shares, or that the change is made.
-fn report(session: &mut Session, client: &Client, rekey: &Value, answer: &Value) -> Result<(), CliError> {
-    if answer["complete"] != true {
+fn report(session: &mut Session, client: &Client, rekey: &RekeyStatus, answer: &Value) -> Result<(), CliError> {
+    let result: RekeyStatus = decode(answer);
+    if !result.complete {
         return show(session, answer);
     }
     if session.output.format() != Format::Table || session.output.field().is_some() {
         session.output.document(answer)?;
     } else {
-        let label = if rekey["keyward_seal"] == Seal::Recovery.name() { "Recovery Key" } else { "Unseal Key" };
-        for (index, share) in answer["keys_base64"].as_array().into_iter().flatten().enumerate() {
-            session.output.text(&format!("{label} {}: {}\n", index + 1, cell(share)))?;
+        let label =
+            if rekey.keyward_seal.as_deref() == Some(Seal::Recovery.name()) { "Recovery Key" } else { "Unseal Key" };
+        for (index, share) in result.keys_base64.iter().enumerate() {
+            session.output.text(&format!("{label} {}: {}\n", index + 1, cell_of(share)))?;
         }
     }
-    if answer["verification_required"] == true {
+    if result.verification_required {
         session.output.hint(&format!(
             "\nThese shares are not shown again, and are NOT VALID YET.\n\
              Store them, then enter {} of them to put them into effect: keyward operator rekey -verify",
-            rekey["t"]
+            number(rekey.threshold)
         ));
         return Ok(());
     }
-    if rekey["keyward_seal"] == Seal::KeyFile.name() {
+    if rekey.keyward_seal.as_deref() == Some(Seal::KeyFile.name()) {
         seals::await_key_files(session, client);
     } else {
-        session.output.hint(&format!("Done: {}.", cell(&rekey["keyward_change"])));
+        session.output.hint(&format!("Done: {}.", cell_of(&rekey.keyward_change)));
     }
     Ok(())
 }

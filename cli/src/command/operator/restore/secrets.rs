@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
+use keyward_api::Envelope;
+use keyward_api::backup::{RestoredSecret, RestoredSecrets};
 use keyward_backup::format::Manifest;
-use serde_json::Value;
 
 use super::{Restore, keys};
 use crate::command::Session;
+use crate::command::operator::cells::cell_of;
+use crate::command::operator::split_data;
 use crate::error::CliError;
-use crate::output::cell;
 
 /// Sends the backup, and shows what became of each secret.
 pub(super) fn run(
@@ -21,25 +23,26 @@ pub(super) fn run(
     let keys = arguments.key_file.as_deref().map(|key_file| keys::ask(manifest, Some(key_file))).transpose()?;
     let query = [("path", path), ("dry_run", if arguments.dry_run { "true" } else { "false" })];
     let answer = session.client()?.plain().upload("sys/restore/secrets", &query, file, &keys.unwrap_or_default())?;
-    let data = &answer.body["data"];
+    let warnings = answer.decode::<Envelope<()>>().warnings;
+    let (restored, data) = split_data::<RestoredSecrets>(answer);
     let word = |result: &str| if arguments.dry_run && result == "restored" { "to restore" } else { result }.to_owned();
-    let row = |secret: &Value| {
-        let detail = match (secret["version"].as_u64(), secret["reason"].as_str()) {
+    let row = |secret: &RestoredSecret| {
+        let detail = match (secret.version, &secret.reason) {
             (Some(version), _) => format!(" as version {version}"),
             (_, Some(reason)) => format!(": {reason}"),
             _ => String::new(),
         };
-        vec![cell(&secret["path"]), word(&cell(&secret["result"])) + &detail]
+        vec![cell_of(&secret.path), word(&cell_of(&secret.result)) + &detail]
     };
-    let rows: Vec<_> = data["secrets"].as_array().into_iter().flatten().map(row).collect();
-    session.output.rows(data, &["Secret", "Result"], &rows)?;
-    let count = |result: &str| Some(format!("{} {}", data["counts"][result].as_u64()?, word(result)));
+    let rows: Vec<_> = restored.secrets.iter().map(row).collect();
+    session.output.rows(&data, &["Secret", "Result"], &rows)?;
+    let count = |result: &str| Some(format!("{} {}", restored.counts.get(result)?, word(result)));
     let counts: Vec<_> =
         ["restored", "unchanged", "skipped", "denied", "failed"].into_iter().filter_map(count).collect();
     let ending = if arguments.dry_run { "; nothing was changed" } else { "" };
     session.output.hint(&format!("\n{}{ending}", counts.join(", ")));
-    for warning in answer.body["warnings"].as_array().into_iter().flatten() {
-        session.output.hint(&cell(warning));
+    for warning in warnings.iter().flatten() {
+        session.output.hint(&cell_of(warning));
     }
     if count("denied").is_some() {
         session.output.hint("the token needs `read` on each secret, and `create` or `update`");

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use keyward_agent::config_files;
-use keyward_policy::text::{Setting, settings};
+use keyward_core::tables::mounts::SYSTEM_LEASE_S;
 use keyward_node::config::Config;
 use keyward_node::config::SealKind;
 use keyward_node::config::Tls;
-use keyward_core::tables::mounts::SYSTEM_LEASE_S;
 use keyward_node::files;
+use keyward_policy::text::{Setting, settings};
 use keyward_wire::duration;
 use reqwest::Url;
 

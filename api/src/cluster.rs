@@ -1,0 +1,114 @@
+//! Cluster membership.
+
+use serde::Deserialize;
+
+use crate::{Hidden, lenient};
+
+/// The `data` of `GET sys/cluster/members`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Members {
+    /// All nodes.
+    #[serde(deserialize_with = "lenient")]
+    pub members: Vec<Member>,
+    /// The Raft ID of the leader.
+    #[serde(deserialize_with = "lenient")]
+    pub leader: Option<String>,
+    /// The current Raft term.
+    #[serde(deserialize_with = "lenient")]
+    pub term: Option<u64>,
+    /// How many voters can fail without loss of quorum.
+    #[serde(deserialize_with = "lenient")]
+    pub can_be_lost: Option<u64>,
+    /// The phase of the node CA rotation; `settled` if none is in progress.
+    #[serde(deserialize_with = "lenient")]
+    pub authority_rotation: Option<String>,
+    /// The data formats; absent if the leader supports only format 1.
+    #[serde(deserialize_with = "lenient")]
+    pub formats: Option<Formats>,
+}
+
+/// A node of the cluster.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    /// The UUID of the node.
+    #[serde(deserialize_with = "lenient")]
+    pub id: Option<String>,
+    /// The Raft ID in hex.
+    #[serde(deserialize_with = "lenient")]
+    pub raft_id: Option<String>,
+    /// The name of the node.
+    #[serde(deserialize_with = "lenient")]
+    pub name: Option<String>,
+    /// The role, such as `voter` or `learner`.
+    #[serde(deserialize_with = "lenient")]
+    pub role: Option<String>,
+    /// Whether the node is the leader.
+    #[serde(deserialize_with = "lenient")]
+    pub leader: bool,
+    /// Whether it can become leader: `willing`, `reluctant` or `barred`.
+    #[serde(deserialize_with = "lenient")]
+    pub candidacy: Option<String>,
+    /// The number of log entries that it is behind.
+    #[serde(deserialize_with = "lenient")]
+    pub lag: Option<u64>,
+    /// Milliseconds since its last message.
+    #[serde(deserialize_with = "lenient")]
+    pub last_heard_ms: Option<u64>,
+    /// The address for traffic between nodes.
+    #[serde(deserialize_with = "lenient")]
+    pub node_address: Option<String>,
+    /// The address for clients.
+    #[serde(deserialize_with = "lenient")]
+    pub api_address: Option<String>,
+    /// When its node certificate expires.
+    #[serde(deserialize_with = "lenient")]
+    pub certificate_until: Option<String>,
+    /// Its Keyward release.
+    #[serde(deserialize_with = "lenient")]
+    pub version: Option<String>,
+    /// The newest data format that it supports.
+    #[serde(deserialize_with = "lenient")]
+    pub format: Option<u64>,
+    /// The Raft ID of the member that it replaces.
+    #[serde(deserialize_with = "lenient")]
+    pub replaces: Option<String>,
+    /// When it is removed unless it has connected.
+    #[serde(deserialize_with = "lenient")]
+    pub awaited_until: Option<String>,
+}
+
+impl Member {
+    /// Whether the node counts towards the quorum.
+    pub fn is_voter(&self) -> bool {
+        self.role.as_deref() == Some("voter")
+    }
+}
+
+/// The data formats of a cluster.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Formats {
+    /// The format in use.
+    #[serde(deserialize_with = "lenient")]
+    pub in_use: Option<u64>,
+    /// The newest format that every node supports.
+    #[serde(deserialize_with = "lenient")]
+    pub known_by_all: Option<u64>,
+}
+
+/// The `data` of `POST sys/cluster/join-token`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct JoinToken {
+    /// The token.
+    #[serde(deserialize_with = "lenient")]
+    pub join_token: Option<Hidden>,
+    /// The node name that the token is restricted to.
+    #[serde(deserialize_with = "lenient")]
+    pub name: Option<String>,
+    /// When the token expires.
+    #[serde(deserialize_with = "lenient")]
+    pub expires: Option<String>,
+}
