@@ -1,4 +1,4 @@
-//! Vault's transit engine, as far as a transit seal needs it.
+//! The part of Vault's transit engine that a transit seal uses.
 
 use serde::{Deserialize, Serialize};
 

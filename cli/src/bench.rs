@@ -1,30 +1,36 @@
-//! `bench`: how fast a server is, as a share of what this machine could do at best.
+//! `bench`: measures a server's throughput relative to the best that this machine can do.
 //!
 //! # Method
 //!
-//! Absolute rates say more about the machine than about the server, so each run measures two servers with the same
-//! client, in turns, on the same number of connections: the one at `--address`, and a *bare responder*: hyper on one
-//! single-threaded runtime per core with `SO_REUSEPORT`, in a process of its own, which takes the same requests, does
-//! nothing, and answers as many bytes as the real server did. Over TLS if the server is. The ratio of the two is the
-//! result.
+//! Absolute rates depend mostly on the machine, so each run alternates between two servers with the same client and
+//! number of connections: the one at `--address`, and a *bare responder*. That is a separate process running hyper on
+//! one single-threaded runtime per core with `SO_REUSEPORT`. It accepts the same requests, does no work and returns as
+//! many bytes as the real server, over TLS if the server uses it. The result is the ratio of the two rates.
 //!
-//! - *Closed loop*: each connection keeps alive, sends a request, waits for the whole answer, checks its status, and
-//!   sends the next. So the number of connections is the number of requests in flight, and a stall delays the
-//!   requests that would have come during it: the tail looks better than under an open load.
-//! - *The client is lean*: requests are rendered once and only the digits of the key change; answers are parsed as far
-//!   as their length. It shares the machine with the server, as does the bare responder's: the ratio is of what is left.
-//! - *Rounds alternate* between the two (`--rounds`), so that a disturbance of the machine hits both. Counts and
-//!   latencies of all rounds are added up. The time before each round's window (`--warm-up`) is not counted.
-//! - *Keys* are drawn uniformly from `--keys` secrets, ten to a folder, made before and removed after the run, apart from
-//!   those that `--populate` leaves. The seeds are fixed: two runs ask for the same keys in the same order.
-//! - *Log-ins* go to a mount that is made for the workload and removed after it, with its tokens and entities. Each of
-//!   the `--callers` has logged in once before the first round. Credentials are drawn as keys are.
-//! - *Processor time per request* is that of the whole server process, from `/proc`, over warm-up and window: it is
-//!   less noisy than the rate. For the server it needs `--server-pid`.
-//! - *Of a cluster*, `--also` names the other nodes. A connection that breaks goes to the next node that takes it. The
-//!   longest silence, in which no connection had a good answer, is then what a fault was felt like: kill a node during
-//!   the run.
-//! - Latencies are kept in a histogram that is exact to 1 %; p99.9 of fewer than some ten thousand requests is noise.
+//! *Closed loop.* Each keep-alive connection sends a request, reads the whole response, checks its status and sends the
+//! next. The number of connections is thus the number of requests in flight. A stall delays the requests that would
+//! have arrived during it, so tail latency looks better than under an open load.
+//!
+//! *Minimal client.* Requests are rendered once and only the digits of the key change; responses are parsed only for
+//! their length. The client shares the machine with either server, so the ratio compares the remaining capacity.
+//!
+//! *Rounds* alternate between the servers (`--rounds`), so that noise affects both. Counts and latencies are summed
+//! over all rounds, excluding each round's `--warm-up`.
+//!
+//! *Keys* are drawn uniformly from `--keys` secrets, ten per folder, which are created before the run and removed after
+//! it unless they come from `--populate`. Seeds are fixed, so every run requests the same keys in the same order.
+//!
+//! *Logins* use a mount that is created for the workload and removed afterwards with its tokens and entities. Each of
+//! the `--callers` logs in once before the first round. Credentials are drawn like keys.
+//!
+//! *CPU time per request* covers the whole server process during warm-up and measurement, read from `/proc`. It is less
+//! noisy than the rate, and needs `--server-pid`.
+//!
+//! *Clusters.* `--also` lists the other nodes. A broken connection fails over to the next node that accepts it. Kill a
+//! node during the run, and the longest silence (no successful response on any connection) is the outage that clients
+//! saw.
+//!
+//! *Latencies* are recorded with 1 % precision. p99.9 is noise below some tens of thousands of requests.
 
 mod histogram;
 
@@ -65,42 +71,42 @@ use self::workload::Workload;
 use crate::command::{Session, trim};
 use crate::error::CliError;
 
-/// Connections that fill a store or empty it.
+/// Number of connections used to create or remove secrets in bulk.
 const BULK_CONNECTIONS: usize = 64;
 const CONNECTIONS_MAX: usize = 10_000;
 const KEYS_MAX: u64 = 10_000_000;
 const CALLERS_MAX: usize = 10_000;
 
-/// What to measure.
+/// Arguments of `bench`.
 #[derive(clap::Args, Debug)]
 #[command(
     after_help = "Examples:\n  keyward bench --connections 1,64,256 --workload read,write\n  keyward bench --populate 1000000\n  keyward bench --populated --keys 1000000 --workload read\n  keyward bench --connections 64 --workload approle,jwt-batch"
 )]
 pub(crate) struct Arguments {
-    /// Other nodes of the same cluster: connections are dealt out to all of them in turn, the one at `--address` first
+    /// Other nodes of the cluster; connections are distributed round-robin, starting with `--address`
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     also: Vec<String>,
-    /// What to do: `mix` reads, and writes one time in ten; `list` lists folders of ten; `grant`
-    /// reads by grants without a number of uses, `counted-grant` by grants that count them; `approle`, `jwt` and
-    /// `kubernetes` log in for service tokens, and with `-batch` for batch tokens
+    /// Workloads to run: `mix` is 90 % reads and 10 % writes; `list` lists folders of ten; `grant` reads with unlimited
+    /// grants, `counted-grant` with use-limited ones; `approle`, `jwt` and `kubernetes` log in for service tokens, or
+    /// with `-batch` for batch tokens
     #[arg(long, value_enum, value_delimiter = ',', default_value = "read")]
     workload: Vec<Workload>,
     /// Connections, each with one request in flight
     #[arg(long, value_delimiter = ',', default_value = "1,64")]
     connections: Vec<usize>,
-    /// Seconds that each round counts
+    /// Measured time per round
     #[arg(long, value_name = "SECONDS", default_value = "5")]
     duration: f64,
-    /// Seconds before a round counts
+    /// Unmeasured time before each round
     #[arg(long, value_name = "SECONDS", default_value = "1")]
     warm_up: f64,
-    /// Rounds for each of the two servers, in turns
+    /// Rounds for each of the two servers, alternating
     #[arg(long, value_name = "NUMBER", default_value = "2")]
     rounds: u32,
     /// Secrets to read and write
     #[arg(long, value_name = "NUMBER", default_value = "1000")]
     keys: u64,
-    /// Callers that log in: roles of AppRole, or subjects with 16 JWTs each
+    /// Number of login clients: AppRole roles, or subjects with 16 JWTs each
     #[arg(long, value_name = "NUMBER", default_value = "256")]
     callers: usize,
     /// Bytes of each value
@@ -109,22 +115,22 @@ pub(crate) struct Arguments {
     /// A mount of the kv engine, version 2
     #[arg(long, value_name = "MOUNT", default_value = "secret")]
     mount: String,
-    /// The folder for the secrets; whatever is in it may be overwritten and removed
+    /// Folder for the secrets; its contents may be overwritten and removed
     #[arg(long, value_name = "PATH", default_value = "keyward-bench")]
     prefix: String,
-    /// Threads of the client; without it, one for each core
+    /// Client threads; one per core by default
     #[arg(long, value_name = "NUMBER")]
     threads: Option<usize>,
-    /// Process id of the server on this machine, to show its processor time and memory
+    /// Process ID of a local server, to report its CPU time and memory
     #[arg(long, value_name = "PID")]
     server_pid: Option<u32>,
-    /// Only make that many secrets, or tokens if the workload logs in, and leave them
+    /// Only create this many secrets (tokens for a login workload) and keep them
     #[arg(long, value_name = "NUMBER", conflicts_with = "populated")]
     populate: Option<u64>,
-    /// The secrets are there already; leave them
+    /// Use existing secrets and keep them
     #[arg(long)]
     populated: bool,
-    /// Without the bare responder, and so without a ratio
+    /// Skip the bare responder and the ratio
     #[arg(long)]
     no_bare: bool,
 }
@@ -132,7 +138,7 @@ pub(crate) struct Arguments {
 /// Runs the benchmark.
 ///
 /// # Errors
-/// The server cannot be reached or refuses a single request made before measuring; out-of-range arguments.
+/// The server is unreachable, a setup request fails, or an argument is out of range.
 pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), CliError> {
     arguments.check()?;
     let clients = clients(session, &arguments.also)?;
@@ -152,7 +158,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Arguments) -> Result<(), Cl
     let bulk = |nodes: &[Node], operation| Bulk { nodes, threads: arguments.threads(), keys }.run(operation);
     if arguments.populate.is_some() && arguments.workload.iter().any(|workload| workload.login().is_some()) {
         let [workload] = arguments.workload[..] else {
-            return Err(CliError::Usage("--populate makes tokens by one workload; name only that one".into()));
+            return Err(CliError::Usage("--populate creates tokens with a single workload; specify only one".into()));
         };
         let mount = set_up(session, arguments, workload, &clients, &mut nodes)?;
         let path = mount.map(|mount| mount.path).unwrap_or_default();
@@ -205,7 +211,7 @@ fn clients(session: &mut Session, also: &[String]) -> Result<Vec<Client>, CliErr
     Ok(clients)
 }
 
-/// Makes the mount of a workload that logs in, and gives the nodes its requests.
+/// Creates the mount of a login workload and sets the nodes' login requests.
 fn set_up<'a>(
     session: &mut Session,
     arguments: &Arguments,
@@ -218,7 +224,7 @@ fn set_up<'a>(
     session.output.hint(&format!("making {} callers at auth/{path} …", arguments.callers));
     let mut mount = Mount::enable(client, method, path)?;
     if let Err(error) = mount.prepare(arguments.callers, token_type) {
-        // The first error is the one to tell.
+        // Report the first error.
         drop(mount.remove());
         return Err(error);
     }
@@ -284,7 +290,7 @@ fn round(load: &Load<'_>, pid: Option<u32>) -> Result<(Tally, Option<Duration>),
     Ok((tally, after.zip(before).and_then(|(after, before)| after.checked_sub(before))))
 }
 
-/// Every key once, as fast as it goes.
+/// Applies an operation once to every key, as fast as possible.
 struct Bulk<'a> {
     nodes: &'a [Node],
     threads: usize,
@@ -292,7 +298,7 @@ struct Bulk<'a> {
 }
 
 impl Bulk<'_> {
-    /// Seconds it took.
+    /// Returns the elapsed seconds.
     fn run(&self, operation: Operation) -> Result<f64, CliError> {
         let load = Load {
             nodes: self.nodes,
@@ -328,7 +334,7 @@ impl Arguments {
         within("threads", self.threads.is_none_or(|threads| (1..=1024).contains(&threads)))
     }
 
-    /// Where the secrets are: those that go with the run stand apart from those that stay.
+    /// The folder of the secrets. Temporary secrets are separate from populated ones.
     fn folder(&self) -> String {
         let prefix = trim(&self.prefix);
         if self.populated || self.populate.is_some() { prefix.to_owned() } else { format!("{prefix}/passing") }
@@ -339,16 +345,16 @@ impl Arguments {
     }
 }
 
-/// Cores of this machine that we may use.
+/// The number of available cores.
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// One polite request through the ordinary client: whatever is wrong is explained as everywhere else.
+/// Checks the mount with the regular client, so that errors get the usual explanations.
 fn check_mount(client: &Client, mount: &str) -> Result<(), CliError> {
     let info = client.get(&format!("{MOUNT_LOOKUP}{mount}"), &[])?.and_then(|response| response.data::<MountInfo>());
     if info.is_some_and(|info| info.options.is_kv2()) {
         return Ok(());
     }
-    Err(CliError::Usage(format!("`{mount}/` is no kv mount of version 2; name one with --mount")))
+    Err(CliError::Usage(format!("`{mount}/` is not a KV v2 mount; specify one with --mount")))
 }

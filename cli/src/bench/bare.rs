@@ -1,4 +1,4 @@
-//! The bare responder as a process of its own, so that its processor time can be told from the client's.
+//! Runs the bare responder in a separate process, so that its CPU time is not mixed with the client's.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -9,17 +9,17 @@ use super::endpoint::Endpoint;
 use super::load::{Node, Sizes};
 use crate::error::CliError;
 
-/// A running bare responder. It ends when this is dropped, or with this process, however that ends.
+/// A running bare responder. It exits when this is dropped or when this process exits for any reason.
 pub(crate) struct Bare {
     child: Child,
     node: [Node; 1],
 }
 
 impl Bare {
-    /// Starts one that takes the same requests as `server`, answers as long, and over TLS if `server` does.
+    /// Starts a responder that matches `server` in requests, response sizes and use of TLS.
     ///
     /// # Errors
-    /// This program cannot be started again, or does not say where it listens.
+    /// The child process fails to start or does not report its port.
     pub(crate) fn start(server: &Node, sizes: Sizes) -> Result<Self, CliError> {
         let failed = |what: &str| CliError::Local(format!("cannot start the bare responder: {what}"));
         let program = std::env::current_exe().map_err(|error| failed(&error.to_string()))?;
@@ -32,15 +32,15 @@ impl Bare {
         if server.endpoint.is_tls() {
             command.arg("--tls");
         }
-        // The pipe's other end closes with this process: that is the responder's sign to end.
+        // The pipe closes when this process exits, which tells the responder to exit.
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().map_err(|error| failed(&error.to_string()))?;
         let endpoint = child.stdout.take().ok_or_else(|| failed("it has no output")).and_then(|stdout| {
             let mut line = String::new();
             BufReader::new(stdout).read_line(&mut line).map_err(|error| failed(&error.to_string()))?;
-            let said: Value = serde_json::from_str(&line).map_err(|_| failed("it did not say where it listens"))?;
+            let said: Value = serde_json::from_str(&line).map_err(|_| failed("it did not report its address"))?;
             let port = said["port"].as_u64().and_then(|port| u16::try_from(port).ok());
-            Endpoint::bare(port.ok_or_else(|| failed("it named no port"))?, said["certificate"].as_str())
+            Endpoint::bare(port.ok_or_else(|| failed("it reported no port"))?, said["certificate"].as_str())
         });
         match endpoint {
             Ok(endpoint) => Ok(Self { child, node: [Node { endpoint, requests: server.requests.clone() }] }),
@@ -51,7 +51,7 @@ impl Bare {
         }
     }
 
-    /// It as what a load is put on.
+    /// The responder as a load target.
     pub(crate) fn nodes(&self) -> &[Node] {
         &self.node
     }
@@ -70,7 +70,7 @@ impl Drop for Bare {
 
 fn end(child: &mut Child) {
     drop(child.stdin.take());
-    // It may have ended already; then there is nothing to end.
+    // The child may already have exited.
     child.kill().ok();
     child.wait().ok();
 }

@@ -1,4 +1,4 @@
-//! One end of a connection under load, plain or TLS.
+//! Plain and TLS connections for the load generator.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::error::CliError;
 
-/// Where to connect to.
+/// The address and TLS settings of a server.
 pub(crate) struct Endpoint {
     address: SocketAddr,
     tls: Option<(TlsConnector, ServerName<'static>)>,
@@ -34,7 +34,7 @@ impl Endpoint {
     /// The server that `client` talks to, with the same trust.
     ///
     /// # Errors
-    /// The host's name is not known, or the TLS files cannot be used.
+    /// The host cannot be resolved, or the TLS files cannot be used.
     pub(crate) fn of(client: &Client) -> Result<Self, CliError> {
         let base = client.base();
         let host = base.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -64,7 +64,7 @@ impl Endpoint {
         Ok(Self { address: (Ipv4Addr::LOCALHOST, port).into(), tls })
     }
 
-    /// Whether it speaks TLS.
+    /// Whether the endpoint uses TLS.
     pub(crate) fn is_tls(&self) -> bool {
         self.tls.is_some()
     }

@@ -1,4 +1,4 @@
-//! Grants to read by, made before a run.
+//! Creates the grants for the grant workloads.
 
 use keyward_api::Hidden;
 use keyward_model::{Secret, SecretUri, secret_uri::Form};
@@ -8,9 +8,9 @@ use serde_json::json;
 
 use crate::error::CliError;
 
-/// Most uses that a grant can have.
+/// The highest use limit that a grant can have.
 const USES_MAX: u32 = 10_000;
-/// So many grants: with all their uses they last for a run.
+/// Enough grants for their uses to last a whole run.
 const GRANTS: u64 = 256;
 
 /// A grant for one of the secrets.
@@ -24,7 +24,7 @@ pub(crate) struct Grant {
 /// Makes grants for the first secrets below `folder` of `mount`.
 ///
 /// # Errors
-/// The server makes none.
+/// The server rejects the request.
 pub(crate) fn make(
     client: &Client,
     mount: &str,
@@ -36,8 +36,7 @@ pub(crate) fn make(
         let key = number % keys;
         let uri = format!("keyward+kv2://{mount}/{folder}/f{:07}/k{}", key / 10, key % 10);
         let uri = SecretUri::parse(&uri, Form::Secret);
-        let uri =
-            uri.map_err(|_| CliError::Usage("--mount and --prefix must be the names of a URI".into()))?.to_string();
+        let uri = uri.map_err(|_| CliError::Usage("--mount and --prefix must be valid in a URI".into()))?.to_string();
         let max_uses = counts.then_some(USES_MAX);
         let wanted = json!({ "uri": uri, "purpose": "bench", "ttl_seconds": 3600, "max_uses": max_uses });
         let created: Created = client.post("grants", &wanted)?.decode();

@@ -3,7 +3,7 @@
 /// Each power of two is cut into this many buckets (2^7).
 const SUB_BITS: u32 = 7;
 const SUB: u64 = 1 << SUB_BITS;
-/// Values from 2^44 ns (five hours) count as that.
+/// Values are capped at 2^44 ns (five hours).
 const TOP_BITS: u32 = 44;
 
 /// A set of latencies.
@@ -14,12 +14,12 @@ pub(crate) struct Histogram {
 }
 
 impl Histogram {
-    /// Without any.
+    /// Creates an empty histogram.
     pub(crate) fn new() -> Self {
         Self { buckets: vec![0; ((TOP_BITS - SUB_BITS + 1) as usize) << SUB_BITS], total: 0 }
     }
 
-    /// Adds one, in nanoseconds.
+    /// Records a latency.
     pub(crate) fn record(&mut self, nanoseconds: u64) {
         if let Some(bucket) = self.buckets.get_mut(index(nanoseconds)) {
             *bucket += 1;
@@ -27,7 +27,7 @@ impl Histogram {
         }
     }
 
-    /// Adds all of another.
+    /// Merges another histogram into this one.
     pub(crate) fn add(&mut self, other: &Self) {
         for (bucket, more) in self.buckets.iter_mut().zip(&other.buckets) {
             *bucket += more;
@@ -35,13 +35,13 @@ impl Histogram {
         self.total += other.total;
     }
 
-    /// How many there are.
+    /// The number of recorded latencies.
     pub(crate) fn count(&self) -> u64 {
         self.total
     }
 
-    /// The latency in nanoseconds that this share of all (0 to 1) does not exceed: the upper edge of its bucket. 0 if
-    /// there are none.
+    /// Returns the quantile `share` (0 to 1) in nanoseconds, as the upper edge of its bucket; 0 if the histogram is
+    /// empty.
     pub(crate) fn quantile(&self, share: f64) -> u64 {
         #[expect(
             clippy::cast_possible_truncation,
@@ -84,11 +84,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_is_told_within_one_percent(value in 0u64..(1 << TOP_BITS)) {
+        fn quantile_is_within_one_percent(value in 0u64..(1 << TOP_BITS)) {
             let mut histogram = Histogram::new();
             histogram.record(value);
             let told = histogram.quantile(0.5);
-            prop_assert!(told >= value && told - value <= value / 100 + 1, "{} told as {}", value, told);
+            prop_assert!(told >= value && told - value <= value / 100 + 1, "{} reported as {}", value, told);
         }
     }
 

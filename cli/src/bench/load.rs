@@ -1,4 +1,4 @@
-//! The load itself: connections that ask, wait, check and ask again.
+//! The closed-loop load generator.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,65 +16,65 @@ use super::request::{Operation, Requests};
 use super::response::{Answer, Reader};
 use crate::error::CliError;
 
-/// A connection that fails so often in a row gives up.
+/// A connection gives up after this many consecutive failures.
 const FAILURES_MAX: u32 = 20;
 
-/// A server under load, and the requests as it wants them.
+/// A server under load.
 pub(crate) struct Node {
-    /// Where it is.
+    /// Its address.
     pub(crate) endpoint: Endpoint,
-    /// What is sent to it.
+    /// The requests rendered for it.
     pub(crate) requests: Requests,
 }
 
-/// What to send, where, and for how long.
+/// The parameters of one round.
 pub(crate) struct Load<'a> {
-    /// Where to: connections are dealt out to these in turn, and go to the next where one does not take them.
+    /// The targets. Connections are assigned round-robin and fail over to the next node.
     pub(crate) nodes: &'a [Node],
-    /// How many connections.
+    /// The number of connections.
     pub(crate) connections: usize,
-    /// On how many threads, at most one for each connection.
+    /// The number of threads; at most one per connection is used.
     pub(crate) threads: usize,
-    /// Which keys.
+    /// The key order.
     pub(crate) order: Order,
-    /// Time before it counts.
+    /// Unmeasured time at the start.
     pub(crate) warm_up: Duration,
-    /// Time that counts; [`Duration::MAX`] until all keys were used.
+    /// Measured time; [`Duration::MAX`] runs until all keys are used.
     pub(crate) window: Duration,
 }
 
-/// Which key comes next.
+/// The order in which keys are used.
 #[derive(Clone, Copy)]
 pub(crate) enum Order {
-    /// Any, and a write instead so many times in a hundred.
+    /// Random keys, with a share of writes.
     Random {
-        /// Keys are below this.
+        /// The number of keys.
         keys: u64,
-        /// What is done as a rule.
+        /// The operation for requests that are not writes.
         usual: Operation,
         /// 0 to 100.
         write_percent: u64,
     },
-    /// Each once, whichever connection is free.
+    /// Each key once, on the next free connection.
     Once {
-        /// Keys are below this.
+        /// The number of keys.
         keys: u64,
-        /// What is done to each.
+        /// The operation for each key.
         operation: Operation,
     },
 }
 
-/// What came of it.
+/// The results of a round.
 pub(crate) struct Tally {
-    /// Latencies of good answers within the window, in nanoseconds.
+    /// Latencies of successful responses within the window, in nanoseconds.
     pub(crate) latencies: Histogram,
-    /// All good answers, the warm-up's, too.
+    /// The number of successful responses, including the warm-up.
     pub(crate) answers: u64,
-    /// What went wrong, and how often: `status 503`, `connection reset`, …
+    /// Error counts by description, such as `status 503`.
     pub(crate) errors: BTreeMap<String, u64>,
     /// The length of the window.
     pub(crate) elapsed: Duration,
-    /// The longest time within the window in which no connection had a good answer.
+    /// The longest time within the window without a successful response on any connection.
     pub(crate) silence: Duration,
 }
 
@@ -100,13 +100,13 @@ impl Load<'_> {
         let mut sum: Option<Tally> = None;
         for part in parts {
             let part = part.unwrap_or_else(|| Err(io::Error::other("a thread of the load ended early")));
-            let part = part.map_err(|error| CliError::Local(format!("cannot make the load: {error}")))?;
+            let part = part.map_err(|error| CliError::Local(format!("cannot generate load: {error}")))?;
             match &mut sum {
                 None => sum = Some(part),
                 Some(sum) => sum.add(part),
             }
         }
-        let mut sum = sum.ok_or_else(|| CliError::Local("cannot make the load: no threads".into()))?;
+        let mut sum = sum.ok_or_else(|| CliError::Local("cannot generate load: no threads".into()))?;
         sum.silence = silence.longest();
         Ok(sum)
     }
@@ -129,12 +129,12 @@ impl Load<'_> {
             });
             connected.map(|streams| (runtime, streams))
         });
-        // Also after a failure, or the other threads would wait for ever.
+        // Wait even after a failure, or the other threads would block forever.
         barrier.wait();
         let (runtime, streams) = prepared?;
         let start = Instant::now();
         let count_from = start + self.warm_up;
-        // Far beyond any run when the keys decide.
+        // `None` if the run ends when the keys are used up.
         let stop = count_from.checked_add(self.window);
         let connections = streams.into_iter().map(|(number, stream, line)| {
             let requests = self.nodes.iter().map(|node| node.requests.clone()).collect();
@@ -149,21 +149,21 @@ impl Load<'_> {
     }
 }
 
-/// Bytes of the answer to each operation that is measured.
+/// Response body sizes in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
-    /// To a read.
+    /// For a read.
     pub(crate) read: usize,
-    /// To a write or a log-in.
+    /// For a write or a login.
     pub(crate) write: usize,
-    /// To a list of a folder.
+    /// For a folder listing.
     pub(crate) list: usize,
 }
 
-/// Sends one request of each kind that goes with `operation`, and says how long the answers are.
+/// Sends one request of each kind that `operation` needs and returns the response sizes.
 ///
 /// # Errors
-/// A connection that fails, or a status that is not 200.
+/// The connection fails, or a status is not 200.
 pub(crate) fn sample(node: &Node, operation: Operation) -> Result<Sizes, CliError> {
     let failed = |error: io::Error| CliError::Unexpected(format!("a first request failed: {error}"));
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
@@ -192,14 +192,14 @@ async fn exchange(stream: &mut Stream, reader: &mut Reader, request: &[u8]) -> i
     reader.next(stream).await
 }
 
-/// Which of the nodes a connection goes to.
+/// The node that a connection currently uses.
 struct Line<'a> {
     nodes: &'a [Node],
     at: usize,
 }
 
 impl Line<'_> {
-    /// Opens it, to the next node where this one does not take it.
+    /// Connects, failing over to the next node on an error.
     async fn open(&mut self) -> io::Result<Stream> {
         let mut opened = self.nodes[self.at].endpoint.connect().await;
         for _ in 1..self.nodes.len() {
@@ -282,7 +282,7 @@ impl Tally {
         *self.errors.entry(what).or_default() += 1;
     }
 
-    /// Adds what another thread or connection did in the same window.
+    /// Merges the results of another thread or connection for the same window.
     fn add(&mut self, other: Self) {
         self.latencies.add(&other.latencies);
         self.answers += other.answers;
@@ -294,7 +294,7 @@ impl Tally {
     }
 }
 
-/// The time since any connection last had a good answer, and the longest that it was; in nanoseconds of the window.
+/// Tracks the longest gap between successful responses, in nanoseconds from the start of the window.
 struct Silence {
     since: AtomicU64,
     longest: AtomicU64,
@@ -305,7 +305,7 @@ impl Silence {
         Self { since: AtomicU64::new(0), longest: AtomicU64::new(0) }
     }
 
-    /// There was a good answer.
+    /// Records a successful response.
     fn end(&self, window: Instant, now: Instant) {
         let now = u64::try_from((now - window).as_nanos()).unwrap_or(u64::MAX);
         let since = self.since.fetch_max(now, Ordering::Relaxed);
@@ -337,7 +337,7 @@ impl Keys<'_> {
         }
     }
 
-    /// SplitMix64: even, fast, and the same in every run.
+    /// SplitMix64: uniform, fast and reproducible.
     fn random(&mut self) -> u64 {
         self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.seed;

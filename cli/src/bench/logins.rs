@@ -1,4 +1,4 @@
-//! Log-ins to measure: a mount of the run's own, its roles, and credentials for them.
+//! Setup for the login workloads: a temporary mount, roles and credentials.
 
 use std::collections::BTreeSet;
 
@@ -15,16 +15,16 @@ use serde_json::{Value, json};
 
 use crate::error::CliError;
 
-/// Different JWTs of each subject.
+/// Distinct JWTs per subject.
 const JWTS_OF_A_CALLER: usize = 16;
-/// Seconds that credentials and tokens live.
+/// The TTL of credentials and tokens in seconds.
 const TTL_S: i64 = 24 * 3600;
 /// The name of the role, and the audience of JWTs.
 const NAME: &str = "keyward-bench";
-/// Never asked: the mount has the key.
+/// Never contacted: the key is configured on the mount.
 const ISSUER: &str = "https://keyward-bench.invalid";
 
-/// A log-in method.
+/// An auth method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Method {
     AppRole,
@@ -33,15 +33,15 @@ pub(crate) enum Method {
     Kubernetes,
 }
 
-/// A mount that takes log-ins.
+/// A temporary auth mount.
 pub(crate) struct Mount<'a> {
     client: &'a Client,
     method: Method,
     /// Below `auth/`.
     pub(crate) path: String,
-    /// Bodies of log-in requests. Neighbours are of different callers.
+    /// Login request bodies. Adjacent entries belong to different callers.
     pub(crate) credentials: Vec<Secret<String>>,
-    /// Those that the log-ins made.
+    /// The entities created by the logins.
     entities: BTreeSet<String>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Mount<'a> {
         Ok(Self { client, method, path, credentials: Vec::new(), entities: BTreeSet::new() })
     }
 
-    /// Makes roles and credentials for so many callers, and logs each in once, which makes its entity.
+    /// Creates roles and credentials, and logs each caller in once to create its entity.
     ///
     /// # Errors
     /// The server refuses.
@@ -78,7 +78,7 @@ impl<'a> Mount<'a> {
         Ok(())
     }
 
-    /// Disables the method, which ends its tokens, and removes the entities.
+    /// Disables the method, which revokes its tokens, and removes the entities.
     ///
     /// # Errors
     /// The server refuses.

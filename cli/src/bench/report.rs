@@ -1,4 +1,4 @@
-//! What was measured, as a table and as a document.
+//! Benchmark results as a table and as JSON.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -69,7 +69,7 @@ impl Measured {
         }
     }
 
-    /// Good answers in a second.
+    /// Successful responses per second.
     #[expect(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
     fn rate(&self) -> f64 {
         if self.seconds > 0.0 { self.latencies.count() as f64 / self.seconds } else { 0.0 }
@@ -154,7 +154,7 @@ pub(crate) fn write(session: &mut Session, settings: &Value, lines: &[Line]) -> 
     session.output.rows(&json!({"settings": settings, "results": results}), &headers, &rows)
 }
 
-/// Says how long it took to make so many `things`: `Secrets` or `Tokens`.
+/// Reports the time taken to create `things`: `Secrets` or `Tokens`.
 ///
 /// # Errors
 /// The output cannot be written.
@@ -170,7 +170,7 @@ pub(crate) fn populated(session: &mut Session, things: &str, keys: u64, seconds:
 /// User and system time of a process so far, from `/proc/<pid>/stat`. `None` where there is no such file.
 pub(crate) fn processor_time(pid: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may hold anything; the numbers follow the last one.
+    // The process name in parentheses may contain anything; the numbers follow the last `)`.
     let fields: Vec<_> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let ticks: u64 = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
     let per_second = rustix::param::clock_ticks_per_second();
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_own_time_and_memory_are_known() {
+    fn reads_own_cpu_time_and_memory() {
         assert!(processor_time(std::process::id()).is_some());
         assert!(processor_time(u32::MAX).is_none());
         assert!(memory_mib(std::process::id()).is_some_and(|mib| mib > 0));

@@ -13,7 +13,7 @@ const FOLDER_DIGITS: usize = 7;
 /// Secrets in a folder.
 const FOLDER_SIZE: u64 = 10;
 
-/// What is done to a secret.
+/// The kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     /// Read its current version.
@@ -24,9 +24,9 @@ pub(crate) enum Operation {
     List,
     /// Remove all versions and their metadata.
     Remove,
-    /// Read by a grant without a number of uses.
+    /// Read with an unlimited grant.
     Grant,
-    /// Read by a grant that counts its uses.
+    /// Read with a use-limited grant.
     CountedGrant,
     /// Log in.
     Login,
@@ -50,16 +50,16 @@ pub(crate) struct Requests {
 #[derive(Clone)]
 struct Template {
     bytes: Vec<u8>,
-    /// Where the digits of the folder begin.
+    /// The offset of the folder's digits.
     folder: usize,
-    /// Where the digit of the secret is, if it names one.
+    /// The offset of the secret's digit; `None` for a listing.
     leaf: Option<usize>,
 }
 
 impl Requests {
     /// Renders the requests that `client` would send for the secrets below `prefix`.
     pub(crate) fn new(client: &Client, mount: &str, prefix: &str, value_bytes: usize) -> Self {
-        // Letters and digits of no meaning, different at every place, so that nothing can be compressed away.
+        // Arbitrary letters that vary by position, to avoid trivial compression.
         let value: String = (0..value_bytes).map(|place| char::from(b'a' + (place * 7 % 26) as u8)).collect();
         let body = json!({"data": {"value": value}, "options": {}}).to_string();
         let render = |method: &str, part: &str, body: &str| {
@@ -91,7 +91,7 @@ impl Requests {
         }
     }
 
-    /// Sets the log-ins: those at this mount, which carry no token.
+    /// Renders the login requests for this mount. They carry no token.
     pub(crate) fn set_logins(&mut self, client: &Client, mount: &Mount<'_>) {
         let head = anonymous_head(client, "POST", &format!("auth/{}/login", encode_path(&mount.path)));
         let render = |body: &String| {
@@ -119,7 +119,7 @@ impl Requests {
 
 impl Template {
     fn new(client: &Client, method: &str, path: &str, body: &str) -> Self {
-        // LIST goes as a read with a question, as the other commands send it.
+        // LIST is sent as GET with `?list=true`, as in the other commands.
         let (verb, leaf_and_query) = if method == "LIST" { ("GET", "?list=true") } else { (method, "/k0") };
         let folder_path = format!("{}/f", encode_path(path));
         let mut head = head(client, verb, &format!("{folder_path}{}{leaf_and_query}", "0".repeat(FOLDER_DIGITS)));
@@ -146,7 +146,7 @@ impl Template {
     }
 }
 
-/// The beginning of a request as `client` would send it, up to the fields of its body.
+/// The request line and headers that `client` would send, except for the content headers.
 fn head(client: &Client, verb: &str, path: &str) -> String {
     let mut head = anonymous_head(client, verb, path);
     if let Some(token) = &client.target().token {
@@ -155,7 +155,7 @@ fn head(client: &Client, verb: &str, path: &str) -> String {
     head
 }
 
-/// The same without a token.
+/// Like [`head`], without the token.
 fn anonymous_head(client: &Client, verb: &str, path: &str) -> String {
     let (base, target) = (client.base(), client.target());
     let host = base.host_str().unwrap_or_default();

@@ -1,7 +1,7 @@
-//! The bare responder: hyper, one single-threaded runtime per core, `SO_REUSEPORT`, and an answer that never changes.
+//! The bare responder: hyper with one single-threaded runtime per core, `SO_REUSEPORT` and constant responses.
 //!
-//! It reads a request to its end, as a server must, and answers with as many bytes of JSON as it was told. It says on
-//! its first line of output where it listens, and ends when its standard input does.
+//! It reads each request completely and responds with the configured number of bytes. It prints its port on the first
+//! line of output and exits when standard input closes.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -26,24 +26,24 @@ use crate::error::CliError;
 
 const BACKLOG: i32 = 4096;
 
-/// How to answer.
+/// Arguments of `bench-responder`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Bytes of the answer to a GET
+    /// Response size for a GET
     #[arg(long)]
     read_bytes: usize,
-    /// Bytes of the answer to a GET with a question
+    /// Response size for a GET with a query
     #[arg(long)]
     list_bytes: usize,
-    /// Bytes of the answer to anything else
+    /// Response size for other requests
     #[arg(long)]
     write_bytes: usize,
-    /// Speak TLS with a certificate made now
+    /// Use TLS with a newly generated certificate
     #[arg(long)]
     tls: bool,
 }
 
-/// The answers, and the TLS to speak.
+/// The response bodies and the TLS acceptor.
 #[derive(Clone)]
 struct Answers {
     read: Bytes,
@@ -88,7 +88,7 @@ fn serve(listener: std::net::TcpListener, answers: &Answers) -> io::Result<()> {
         loop {
             let (stream, _) = listener.accept().await?;
             stream.set_nodelay(true)?;
-            // A connection that breaks is the client's to count.
+            // The client counts broken connections.
             tokio::spawn(connection(stream, answers.clone()));
         }
     })
@@ -135,7 +135,7 @@ fn listen(port: u16) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// TLS with a certificate for `localhost` that nobody else knows, and that certificate as PEM.
+/// Returns an acceptor with a new self-signed certificate for `localhost`, and the certificate as PEM.
 fn acceptor() -> io::Result<(TlsAcceptor, String)> {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).map_err(io::Error::other)?;
     let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).map_err(io::Error::other)?;

@@ -1,21 +1,21 @@
-//! Answers, read as far as needed: the status, and where the body ends.
+//! A minimal HTTP response parser: only the status and the end of the body.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 const HEADERS_MAX: usize = 64;
-/// No answer of a benchmark is longer.
+/// The largest accepted response.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 16 << 10;
 
-/// Reads answers from one connection, one after the other.
+/// Reads consecutive responses from one connection.
 pub(crate) struct Reader {
     bytes: Vec<u8>,
     filled: usize,
 }
 
-/// One answer.
+/// A summary of one response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     /// The HTTP status.
@@ -27,21 +27,21 @@ pub(crate) struct Answer {
 }
 
 impl Reader {
-    /// With a buffer, without an answer.
+    /// Creates a reader with an empty buffer.
     pub(crate) fn new() -> Self {
         Self { bytes: vec![0; READ_BYTES], filled: 0 }
     }
 
-    /// Reads one whole answer. No requests are pipelined, so nothing follows it.
+    /// Reads one whole response. No requests are pipelined, so nothing follows it.
     ///
     /// # Errors
-    /// The connection ends or breaks, or the bytes are no HTTP/1.1 answer with a known length.
+    /// The connection ends or breaks, or the bytes are not an HTTP/1.1 response with a known length.
     pub(crate) async fn next(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Answer> {
         self.filled = 0;
         loop {
             if self.filled == self.bytes.len() {
                 if self.filled >= ANSWER_BYTES_MAX {
-                    return Err(invalid("an answer of more than 64 MiB"));
+                    return Err(invalid("a response of more than 64 MiB"));
                 }
                 self.bytes.resize(self.filled * 2, 0);
             }
@@ -51,20 +51,20 @@ impl Reader {
             }
             self.filled += read;
             if let Some((answer, end)) = parse(&self.bytes[..self.filled])? {
-                return if end == self.filled { Ok(answer) } else { Err(invalid("bytes after the answer")) };
+                return if end == self.filled { Ok(answer) } else { Err(invalid("bytes after the response")) };
             }
         }
     }
 }
 
-/// The answer and where it ends; `None` if it has not all come yet.
+/// Returns the response and its end offset; `None` if it is incomplete.
 fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut headers);
     let start = match head.parse(bytes) {
         Ok(httparse::Status::Complete(start)) => start,
         Ok(httparse::Status::Partial) => return Ok(None),
-        Err(error) => return Err(invalid(&format!("no HTTP answer: {error}"))),
+        Err(error) => return Err(invalid(&format!("not an HTTP response: {error}"))),
     };
     let status = head.code.unwrap_or_default();
     let mut length = None;
@@ -85,12 +85,12 @@ fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
         let end = chunks(&bytes[start..])?;
         return Ok(end.map(|(body_bytes, taken)| (Answer { status, body_bytes, last }, start + taken)));
     }
-    let Some(length) = length else { return Err(invalid("an answer without a length")) };
+    let Some(length) = length else { return Err(invalid("a response without a length")) };
     let end = start.saturating_add(length);
     Ok((bytes.len() >= end).then_some((Answer { status, body_bytes: length, last }, end)))
 }
 
-/// The bytes of a chunked body, and those it takes on the wire; `None` if it has not all come yet.
+/// Returns the decoded and encoded sizes of a chunked body; `None` if it is incomplete.
 fn chunks(bytes: &[u8]) -> io::Result<Option<(usize, usize)>> {
     let (mut body, mut at) = (0_usize, 0_usize);
     loop {
@@ -127,7 +127,7 @@ mod tests {
     const EMPTY: &[u8] = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n";
 
     #[test]
-    fn whole_answers_end_where_they_end_and_no_part_of_one_does() {
+    fn parses_only_complete_responses() {
         for (bytes, status, body_bytes, last) in
             [(PLAIN, 200, 5, false), (CHUNKED, 404, 6, false), (EMPTY, 204, 0, true)]
         {
@@ -142,7 +142,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_survived(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let mut answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
             answer.extend(&bytes);
             parse(&answer).ok();

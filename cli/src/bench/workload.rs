@@ -1,4 +1,4 @@
-//! What a run does.
+//! The benchmark workloads.
 
 use clap::ValueEnum;
 
@@ -6,7 +6,7 @@ use super::load::Order;
 use super::logins::Method;
 use super::request::Operation;
 
-/// What `--workload` names.
+/// A value of `--workload`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Workload {
     Read,
@@ -24,7 +24,7 @@ pub(super) enum Workload {
 }
 
 impl Workload {
-    /// What is done as a rule.
+    /// The main operation.
     pub(super) const fn operation(self) -> Operation {
         match self {
             Self::Read | Self::Mix => Operation::Read,
@@ -54,12 +54,12 @@ impl Workload {
         }
     }
 
-    /// Keys in this order.
+    /// The key order of this workload.
     pub(super) fn order(self, keys: u64) -> Order {
         Order::Random { keys, usual: self.operation(), write_percent: if self == Self::Mix { 10 } else { 0 } }
     }
 
-    /// As it is written on the command line.
+    /// The name on the command line.
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }

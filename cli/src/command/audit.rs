@@ -1,4 +1,4 @@
-//! `audit`: who did what, and is the audit trail what was written?
+//! `audit`: searches, follows and verifies the audit trail.
 
 mod place;
 
@@ -19,59 +19,59 @@ use super::{Session, audit_list};
 use crate::error::CliError;
 use crate::output::Format;
 
-/// Exit code for a trail that is not whole.
+/// Exit code for a trail that fails verification.
 const TAMPERED: u8 = 1;
 /// Exit code for arguments that cannot be used.
 pub(crate) const USAGE: u8 = 2;
 /// Exit code for files that cannot be read.
 const UNREADABLE: u8 = 3;
 
-/// What to do with the audit trail.
+/// Subcommands of `audit`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Find records: who read a secret, what a token did, what was refused
+    /// Search records by secret, token, action or outcome
     Search(search::Search),
-    /// Show the newest records, and go on as they are written
+    /// Show the newest records, and optionally follow new ones
     Tail(tail::Tail),
-    /// Check that every record is there, unchanged and in order
+    /// Verify that the records are complete, unchanged and in order
     Verify(Verify),
-    /// Show where the audit streams of all nodes stand, as each node signed it: keep it elsewhere
+    /// Show the latest signed checkpoint of each node's audit stream, to store elsewhere
     Heads,
-    /// Show where requests are recorded
+    /// List the audit devices
     List(audit_list::List),
 }
 
-/// What to check, and against what.
+/// Arguments of `audit verify`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Exit codes: 0 whole, 1 not whole, 2 usage, 3 cannot be read. In a pipe the report is JSON unless --format says otherwise.\n\nExamples:\n  keyward audit verify --keys audit-keys.txt /var/lib/keyward/audit\n  keyward audit heads > heads.txt\n  keyward audit verify --heads heads.txt node1/audit node2/audit node3/audit"
 )]
 pub(crate) struct Verify {
-    /// A folder of segment files, or one segment file
+    /// A directory of segment files, or one segment file
     #[arg(long, value_name = "PATH", conflicts_with = "paths")]
     from: Option<PathBuf>,
-    /// Folders and files, of one node or of all
+    /// Directories and files of one or more nodes
     #[arg(required_unless_present = "from", value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Only this stream
     #[arg(long, value_name = "NAME")]
     stream: Option<String>,
-    /// Records that must be there: what `keyward audit heads` showed, or one JSON object with `stream`, `seq` and `hash`
-    /// on a line. Without them, a tail that was cut off cannot be missed
+    /// Records that must exist: the output of `keyward audit heads`, or one JSON object with `stream`, `seq` and `hash`
+    /// per line. Without them, a truncated trail cannot be detected
     #[arg(long, visible_alias = "heads", value_name = "FILE")]
     checkpoints: Option<PathBuf>,
-    /// Ask the server for the heads that its cluster keeps
+    /// Fetch the heads stored by the cluster
     #[arg(long)]
     cluster: bool,
-    /// The nodes' public audit keys in hex, one on a line: without them, a signature shows an edit but not a forger
+    /// The nodes' public audit keys in hex, one per line. Without them, signatures reveal edits but not forgery
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
 }
 
-/// Runs it.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// A trail that is not whole, and whatever keeps it from being read; the exit codes are this command's own.
+/// The trail fails verification or cannot be read. `verify` has its own exit codes.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let arguments = match command {
         Command::Verify(arguments) => arguments,
@@ -99,7 +99,7 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<Report, CliError> 
     if arguments.cluster {
         let kept = of_cluster(session)?;
         for line in texts(&kept) {
-            heads.push(head(&line).ok_or_else(|| CliError::Unexpected("a head is not what its node signed".into()))?);
+            heads.push(head(&line).ok_or_else(|| CliError::Unexpected("a head has an invalid signature".into()))?);
         }
     }
     let expected = Expected { stream: arguments.stream.clone(), keys, heads };
@@ -115,13 +115,13 @@ fn check(session: &mut Session, arguments: &Verify) -> Result<Report, CliError> 
     Ok(report)
 }
 
-/// What the cluster keeps of its nodes' streams.
+/// Fetches the stream heads stored by the cluster, as sent.
 fn of_cluster(session: &mut Session) -> Result<Value, CliError> {
     let answer = session.client()?.plain().get("sys/audit-heads", &[])?;
     Ok(answer.map(|answer| answer.body["data"]["heads"].clone()).unwrap_or_default())
 }
 
-/// The heads as their nodes signed them.
+/// The signed checkpoints of the heads.
 fn texts(heads: &Value) -> impl Iterator<Item = String> + use<> {
     keyward_api::decode::<Vec<StreamHead>>(heads).into_iter().filter_map(|head| head.checkpoint)
 }
@@ -163,7 +163,7 @@ fn show(session: &mut Session, report: &Report) -> Result<(), CliError> {
         for finding in &stream.errors {
             let file = finding.file.as_ref().map(|file| format!(", {}", file.display())).unwrap_or_default();
             let what = match finding.kind {
-                FindingKind::Gap if finding.seq > stream.last => "the end is missing: the heads remember later records",
+                FindingKind::Gap if finding.seq > stream.last => "the end is missing: the heads refer to later records",
                 kind => words(kind),
             };
             session.output.hint(&format!("{} at record {}{file}: {what}", stream.stream, finding.seq));
@@ -180,17 +180,17 @@ const fn words(kind: FindingKind) -> &'static str {
         FindingKind::Gap => "records are missing here",
         FindingKind::HashMismatch => "the record was changed",
         FindingKind::PrevMismatch => "the record does not follow the one before it",
-        FindingKind::BadSignature => "the checkpoint's signature is false",
+        FindingKind::BadSignature => "the checkpoint's signature is invalid",
         FindingKind::UnknownKey => "the checkpoint is signed with a key that is not among --keys",
         FindingKind::MissingCheckpoint => "a checkpoint is missing",
-        FindingKind::MerkleMismatch => "the checkpoint does not fit the records it covers",
-        FindingKind::Fork => "two different records claim this place",
-        FindingKind::DuplicateSeq => "the record stands here a second time",
-        FindingKind::NonCanonical => "these bytes are no record as it is written",
+        FindingKind::MerkleMismatch => "the checkpoint does not match the records it covers",
+        FindingKind::Fork => "two different records have this sequence number",
+        FindingKind::DuplicateSeq => "the record is a duplicate",
+        FindingKind::NonCanonical => "the bytes are not a canonical record",
     }
 }
 
-/// Each line that is neither empty nor a comment, read by `read`.
+/// Parses each line that is neither empty nor a comment with `read`.
 fn lines<T>(file: &Path, read: fn(&str) -> Option<T>) -> Result<Vec<T>, CliError> {
     let text = fs::read_to_string(file).map_err(|error| CliError::file(file, "cannot read", &error))?;
     text.lines()
@@ -198,7 +198,7 @@ fn lines<T>(file: &Path, read: fn(&str) -> Option<T>) -> Result<Vec<T>, CliError
         .map(|(number, line)| (number + 1, line.trim()))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
         .map(|(number, line)| {
-            read(line).ok_or_else(|| CliError::Usage(format!("`{}` line {number} is not of its kind", file.display())))
+            read(line).ok_or_else(|| CliError::Usage(format!("`{}` line {number} is malformed", file.display())))
         })
         .collect()
 }

@@ -1,4 +1,4 @@
-//! `audit list`: where requests are recorded.
+//! `audit list`: lists the audit devices.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +13,21 @@ use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
 use crate::output::{Format, cell};
 
-/// How Keyward describes its own trail.
+/// The description of Keyward's built-in device.
 const OWN: &str = "every request, before it is answered; always on";
 
-/// How much to show.
+/// Arguments of `audit list`.
 #[derive(Args, Debug)]
 pub(crate) struct List {
-    /// Show settings, too
+    /// Also show replication and options
     #[arg(long)]
     detailed: bool,
 }
 
-/// Shows the devices that the server names. A Keyward that names none records all the same: its trail cannot be switched off.
+/// Lists the devices. If the server lacks the endpoint, shows Keyward's built-in device, which cannot be disabled.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliError> {
     let client = session.client()?;
     let found = match read_data::<BTreeMap<String, Device>>(&client, "sys/audit") {
@@ -57,10 +57,8 @@ pub(crate) fn run(session: &mut Session, arguments: &List) -> Result<(), CliErro
     if is_own && session.output.format() == Format::Table {
         let here = session.env.local_server_at(client.base()).and_then(|server| server.data);
         let here = here.map(|data| data.join("audit")).filter(|folder| folder.is_dir());
-        let place = here.map_or_else(
-            || "the folder `audit` of each node's data folder".to_owned(),
-            |folder| folder.display().to_string(),
-        );
+        let place = here
+            .map_or_else(|| "`audit` in each node's data directory".to_owned(), |folder| folder.display().to_string());
         session.output.hint(&format!("\nThe records are in {place}; `keyward audit verify FOLDER` checks them."));
     }
     Ok(())

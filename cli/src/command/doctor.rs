@@ -1,6 +1,6 @@
 //! `doctor`: checks this machine, the server and its cluster. It only reads.
 //!
-//! `survey` asks the nodes. `node`, `cluster` and `backups` judge the answers, `machine` the local files; `report` prints.
+//! `survey` queries the nodes. `node`, `cluster` and `backups` check the responses, `machine` the local files; `report` prints.
 
 mod report;
 
@@ -28,17 +28,17 @@ use crate::error::CliError;
 /// The exit code if the checks could not be run. Monitoring plugins use 0 to 3 in the same way.
 pub(crate) const USAGE: u8 = 3;
 
-/// Time for one request, unless the user sets another: longer than a node waits for a leader.
+/// The default request timeout; longer than a node waits for a leader.
 const TIMEOUT: &str = "5s";
 
-/// Where the server's files are.
+/// Arguments of `doctor`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Exit code: 0 healthy, 1 warnings, 2 failures, 3 the checks could not be run.")]
 pub(crate) struct Arguments {
-    /// The server's configuration [default: /etc/keyward/keyward.toml, if that server is asked]
+    /// The server's configuration [default: /etc/keyward/keyward.toml, when checking that server]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The server's data folder [default: as configured, or that of the server last started here]
+    /// The server's data directory [default: as configured, or that of the server last started here]
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
 }
@@ -66,7 +66,7 @@ fn examine(session: &mut Session, arguments: &Arguments) -> Result<u8, CliError>
     let local = session.env.local_server_at(&keyward_sdk::parse_address(&address)?);
     let survey = match session.client() {
         Ok(client) => Survey::take(&client.plain()),
-        // A missing CA file may be the very fault: the other files can still be checked.
+        // A missing CA file may be the problem itself; the other files can still be checked.
         Err(error @ CliError::Local(_)) => Survey::failed(&address.value, error),
         Err(error) => return Err(error),
     };

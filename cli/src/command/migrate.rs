@@ -1,5 +1,7 @@
-//! `migrate`: the secrets of a mount that stand in another store come to stand here. The server does it; this command shows how far
-//! it is, and may be stopped and begun again. `migrate open` takes a whole Vault from its snapshot instead.
+//! `migrate`: moves the secrets of a mount from an external store into Keyward.
+//!
+//! The server does the work; this command shows progress and can be interrupted and rerun. `migrate open` imports a
+//! whole Vault snapshot instead.
 
 mod open;
 
@@ -18,64 +20,64 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::duration;
 
-/// How often the server is asked how far it is.
+/// The polling interval for progress.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// Exit code where secrets were found that are not as they should be.
+/// Exit code for differences or conflicts.
 const DIFFERENT: u8 = 1;
 
 /// The steps of a migration, in their order.
 #[derive(Subcommand, Debug)]
 #[command(
-    after_help = "From a snapshot of Vault or OpenBao:\n  keyward migrate open vault.snap\n\nFor a mount in front of a running store, the server does the work: stop this command and it goes on; run it again to see how far it is.\n  keyward migrate plan legacy\n  keyward migrate copy legacy\n  keyward migrate verify legacy\n  keyward migrate switch legacy"
+    after_help = "From a snapshot of Vault or OpenBao:\n  keyward migrate open vault.snap\n\nFor a mount backed by a running store, the server does the work. It continues if you stop this command; run it again to see the progress.\n  keyward migrate plan legacy\n  keyward migrate copy legacy\n  keyward migrate verify legacy\n  keyward migrate switch legacy"
 )]
 pub(crate) enum Command {
-    /// Take over secrets, policies, tokens and log-ins from a snapshot of Vault or OpenBao
+    /// Import secrets, policies, tokens and auth methods from a Vault or OpenBao snapshot
     Open(Box<open::Open>),
-    /// Show what there is to take over, and what stands in the way; changes nothing
+    /// Show what would be migrated and what prevents it; changes nothing
     Plan(Mount),
-    /// Copy all secrets, or what changed since the last time; the mount goes on answering from its store
+    /// Copy all secrets, or the changes since the last copy; the external store still serves the mount
     Copy(Mount),
-    /// Compare every value here with the store's
+    /// Compare every copied value with the external store
     Verify(Mount),
-    /// Copy what is left and answer from here
+    /// Copy the remaining changes and serve the mount from Keyward
     Switch(Switch),
-    /// Remove what was copied
+    /// Remove the copied secrets
     Cancel(Mount),
-    /// Give up the way back: Keyward forgets how to reach the store
+    /// Make the migration permanent and delete the connection settings of the external store
     Finish(Finish),
 }
 
-/// Which mount.
+/// Arguments of the steps that take only a mount.
 #[derive(Args, Debug)]
 pub(crate) struct Mount {
-    /// The mount whose secrets stand in another store
+    /// The mount that is backed by an external store
     mount: String,
 }
 
-/// Which mount, and which way.
+/// Arguments of `migrate switch`.
 #[derive(Args, Debug)]
 pub(crate) struct Switch {
-    /// Write what changed here to the store, and answer from there again
+    /// Write local changes back to the external store and serve the mount from there again
     #[arg(long)]
     back: bool,
     /// The mount
     mount: String,
 }
 
-/// Which mount is not to go back.
+/// Arguments of `migrate finish`.
 #[derive(Args, Debug)]
 pub(crate) struct Finish {
-    /// Do not ask first; without a terminal nobody is asked
+    /// Skip the confirmation; there is none without a terminal
     #[arg(long)]
     yes: bool,
     /// The mount
     mount: String,
 }
 
-/// Runs one of them.
+/// Runs a step.
 ///
 /// # Errors
-/// Refused; secrets are not as they should be.
+/// A request fails, or the step finds differences or conflicts.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let (step, mount) = match command {
@@ -89,10 +91,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Finish(Finish { yes, mount }) => {
             if !yes && !session.global.only_shows() && input::is_attended() {
                 let mount = trim(mount);
-                let question = format!("{mount}/ cannot go back to its store after this. To go on, type `{mount}`");
+                let question = format!("{mount}/ cannot go back to its store after this. To continue, type `{mount}`");
                 if !input::agreed(&question, mount)? {
                     return Err(CliError::Usage(format!(
-                        "nothing was changed: `{mount}` was not typed; --yes goes on without asking"
+                        "nothing was changed: `{mount}` was not typed; --yes skips the confirmation"
                     )));
                 }
             }
@@ -109,7 +111,7 @@ fn path(mount: &str) -> String {
     format!("sys/mounts/{mount}/migration")
 }
 
-/// Shows how far the server is, until it is done.
+/// Shows progress until the step ends. Returns the final status, both decoded and as sent.
 fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(MigrationStatus, Value), CliError> {
     let (began, mut trouble) = (Instant::now(), None);
     loop {
@@ -117,7 +119,7 @@ fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(Migrat
         let doing = match state.state.as_deref().unwrap_or_default() {
             "copying" => "copied",
             "verifying" => "compared",
-            "switching" => "looked at",
+            "switching" => "checked",
             "returning" | "cancelling" | "finishing" => "",
             _ => {
                 session.output.progress("");
@@ -128,12 +130,12 @@ fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(Migrat
             trouble.clone_from(&state.trouble);
             if let Some(why) = &trouble {
                 session.output.progress("");
-                session.output.hint(&format!("it waits, and tries again every second: {why}"));
+                session.output.hint(&format!("retrying every second: {why}"));
             }
         }
         let took = duration(began.elapsed().as_secs());
         session.output.progress(&match doing {
-            "" => format!("at work for {took}"),
+            "" => format!("running for {took}"),
             doing => {
                 format!("{doing} {} secrets, {} versions, in {took}", number(state.secrets), number(state.versions))
             }
@@ -142,7 +144,7 @@ fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(Migrat
     }
 }
 
-/// Says what came of it, and what comes next.
+/// Prints the result and the next step.
 fn conclude(
     session: &mut Session,
     step: &str,
@@ -174,26 +176,30 @@ fn conclude(
             return Err(CliError::Quiet(DIFFERENT));
         }
         "switch" if is("switched") => format!(
-            "{mount}/ answers from here now; secrets: {secrets}\nnext: keyward migrate finish {mount}, once it need not go back; until then: keyward migrate switch -back {mount}"
+            "{mount}/ is now served by Keyward; secrets: {secrets}\nnext: keyward migrate finish {mount}, to make it permanent; to revert: keyward migrate switch -back {mount}"
         ),
         "back" if is("copied") => {
             format!(
-                "{mount}/ answers from its store again\nnext: keyward migrate switch {mount}, or keyward migrate cancel {mount}"
+                "{mount}/ is served from its store again\nnext: keyward migrate switch {mount}, or keyward migrate cancel {mount}"
             )
         }
         "back" if is("switched") => {
             session.output.hint(&format!(
-                "nothing was changed; secrets in the way: {more}\nnext: resolve each conflict, then keyward migrate switch -back {mount}"
+                "nothing was changed; conflicting secrets: {more}\nnext: resolve each conflict, then keyward migrate switch -back {mount}"
             ));
             return Err(CliError::Quiet(DIFFERENT));
         }
-        "cancel" if is("none") => format!("removed what was copied of {mount}/; it answers from its store as before"),
+        "cancel" if is("none") => format!("removed what was copied of {mount}/; it is served from its store as before"),
         "finish" if is("none") => {
-            format!("{mount}/ stays here; Keyward has forgotten how to reach the store, which can be shut down")
+            format!(
+                "{mount}/ stays here; Keyward has deleted the connection settings of the store, which can be shut down"
+            )
         }
         _ => {
             let state = cell_of(&state.state);
-            return Err(CliError::Unexpected(format!("somebody else began another step: {mount}/ is `{state}` now")));
+            return Err(CliError::Unexpected(format!(
+                "another client started a different step: {mount}/ is `{state}` now"
+            )));
         }
     };
     session.output.say(&text)
@@ -232,7 +238,7 @@ fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliEr
     let next = if lacking.is_empty() {
         format!("next: keyward migrate copy {mount}")
     } else {
-        format!("next: permit that to Keyward in the store, then keyward migrate plan {mount}")
+        format!("next: grant Keyward these permissions in the store, then keyward migrate plan {mount}")
     };
     session.output.hint(&next);
     Ok(())

@@ -1,4 +1,4 @@
-//! `operator`: the life of the seal, the keyring and the cluster.
+//! `operator`: manages seals, the keyring, the cluster and backups.
 
 pub(super) mod init;
 
@@ -39,59 +39,59 @@ use super::Session;
 use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
 
-/// What to do with the server.
+/// Subcommands of `operator`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Make the keys of a new server; they are shown this once
+    /// Initialise a new server; its keys are shown only once
     Init(init::Init),
-    /// Give one key share, or the key file; the last share unseals
+    /// Submit a key share, the passphrase or the key file to unseal the server
     Unseal(unseal::Unseal),
-    /// Forget the keys until somebody unseals
+    /// Seal the server: discard its keys from memory until it is unsealed
     Seal,
-    /// Get a new root token with what opens the seal: a quorum of shares, the passphrase or the key file
+    /// Generate a root token with a quorum of shares, the passphrase or the key file
     GenerateRoot(Box<generate_root::GenerateRoot>),
     /// Replace the shares, the passphrase or the key files, or change to another kind of seal
     Rekey(Box<rekey::Rekey>),
-    /// List, add, remove and check seals; any one of them opens the server
+    /// List, add, remove and check seals; any one of them can unseal the server
     #[command(subcommand)]
     Seals(Box<seals::Command>),
-    /// Begin a new term of the key that encrypts; older data stays readable
+    /// Rotate the encryption key; older data stays readable
     Rotate,
-    /// Show the term of the key that encrypts, since when, and how often it was used
+    /// Show the term, install time and use count of the encryption key
     KeyStatus,
-    /// Make a token that lets one new node into the cluster
+    /// Create a token that lets one new node join the cluster
     JoinToken(cluster::JoinToken),
-    /// Show the nodes of the cluster: who leads, who keeps up, whose certificate ends when
+    /// List the nodes of the cluster with their role, lag and certificate expiry
     Members,
-    /// Members and snapshots, under the names that `vault` has for them
+    /// Vault-compatible commands for members and snapshots
     #[command(subcommand)]
     Raft(raft::Command),
-    /// Take a node out of the cluster
+    /// Remove a node from the cluster
     Remove(cluster::Remove),
-    /// Let a node vote that joined and only listens yet, without waiting for it to settle
+    /// Promote a learner to voter without waiting for it to stabilise
     Promote(cluster::Member),
-    /// Let another node lead
+    /// Transfer leadership to another node
     StepDown,
-    /// Exchange the authority that signs the nodes' certificates; no link breaks over it
+    /// Rotate the CA that signs node certificates, without interrupting connections
     RotateCa,
-    /// Show which format of the data is in use and which one each node knows, or switch to the newest
+    /// Show the data format in use and the formats each node supports, or upgrade to the newest
     Formats(formats::Formats),
-    /// Go on with this node alone when the majority of the cluster is lost for good
+    /// Recover the cluster from this node alone after a permanent loss of quorum
     Recover(recover::Recover),
-    /// Back up the running server; the backup is encrypted, and opens with what unseals the server
+    /// Back up the running server; the backup is encrypted and needs the server's unseal keys
     Backup(backup::Backup),
     /// Restore a backup into a node that is not initialised, or with -path one secret or folder into the running cluster
     Restore(restore::Restore),
-    /// Restore the newest backup into a temporary folder, verify it, and record the result
+    /// Restore the newest backup into a temporary directory, verify it, and record the result
     Rehearse(rehearse::Rehearse),
-    /// End the pause after a restore: the cluster calls other systems again
+    /// End the pause after a restore, so that the cluster calls external systems again
     Resume,
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// Refused, or arguments that cannot be used.
+/// A request fails, or the arguments are invalid.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::Init(arguments) => init::run(session, arguments),
@@ -121,7 +121,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 fn rotate(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?;
     match client.post("sys/rotate/keyring", &json!({})) {
-        // Vault, and older servers, know the short name only.
+        // Vault and older servers only have the short path.
         Err(Error::Refused(Refusal { status: 404 | 405, .. })) => client.post("sys/rotate", &json!({})),
         other => other,
     }?;

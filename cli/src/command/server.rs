@@ -1,4 +1,4 @@
-//! `keyward server`: the node itself.
+//! `keyward server`: runs a node.
 
 mod dev_secrets;
 
@@ -38,7 +38,7 @@ use crate::env::{Environment, LocalServer};
 use crate::error::CliError;
 use crate::input;
 
-/// Start a server. Without anything else: durable, in ./keyward-data, with TLS and a key file that unseals it
+/// Start a server. By default it stores data in ./keyward-data, uses TLS and unseals with a key file
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
     /// A configuration file (TOML); see `keyward server check-config --print`
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The data folder [default: ./keyward-data]
+    /// The data directory [default: ./keyward-data]
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
     /// Where to listen [default: 127.0.0.1:8200]
@@ -55,23 +55,23 @@ pub(crate) struct Arguments {
     /// Plain HTTP; on loopback addresses only
     #[arg(long)]
     plain: bool,
-    /// What opens a new installation: key_file, shamir or passphrase
+    /// The seal of a new installation: key_file, shamir or passphrase
     #[arg(long, value_name = "KIND", value_parser = ["key_file", "shamir", "passphrase"])]
     seal: Option<String>,
-    /// Join the cluster that made this token (`keyward operator join-token`); `-` reads it from standard input. The data
-    /// folder must be empty
+    /// Join the cluster that issued this token (`keyward operator join-token`); `-` reads it from standard input. The
+    /// data directory must be empty
     #[arg(long, value_name = "TOKEN", conflicts_with = "dev")]
     join: Option<String>,
-    /// What people call this node [default: as at its last start, else the host's name]
+    /// The name of this node [default: its previous name, or the host name]
     #[arg(long, value_name = "NAME", conflicts_with = "dev")]
     name: Option<String>,
     /// Where to listen for other nodes of the cluster [default: as --listen, with the next port]
     #[arg(long, value_name = "HOST:PORT", value_parser = config::address, conflicts_with = "dev")]
     node_listen: Option<SocketAddr>,
-    /// Where other nodes reach this one; with cluster.peers, its entry there [default: where it listens for them]
+    /// The address advertised to other nodes; with cluster.peers, its entry there [default: as --node-listen]
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "dev")]
     advertise: Option<String>,
-    /// Where clients reach this node [default: where it listens]
+    /// The URL advertised to clients [default: the listen address]
     #[arg(long, value_name = "URL", conflicts_with = "dev")]
     api_address: Option<String>,
     /// For development: in memory, plain HTTP on loopback, initialised and unsealed, `secret/` a KV v2 mount
@@ -83,18 +83,18 @@ pub(crate) struct Arguments {
     /// Where a development server listens [env: KEYWARD_DEV_LISTEN_ADDRESS] [default: as --listen]
     #[arg(long, value_name = "HOST:PORT", requires = "dev", value_parser = config::address)]
     dev_listen_address: Option<SocketAddr>,
-    /// A YAML file with secrets, or a folder with a file for each: a development server has them at `dev/`, and reads them
-    /// again when they change
+    /// A YAML file of secrets, or a directory with one file per secret; a development server mounts them at `dev/` and
+    /// reloads them on change
     #[arg(long, value_name = "PATH", requires = "dev")]
     dev_secrets: Option<PathBuf>,
-    /// What a development server does anyway; `vault server -dev` takes it
+    /// No effect; accepted for compatibility with `vault server -dev`
     #[arg(long, requires = "dev", hide = true)]
     dev_no_store_token: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Check a configuration file, and the certificate and keys that it names, and say what is wrong
+    /// Validate a configuration file and the certificate and keys that it names
     CheckConfig {
         /// The file [default: the one of --config]
         file: Option<PathBuf>,
@@ -107,7 +107,7 @@ enum Action {
 /// Runs the server until a signal or a failure ends it.
 ///
 /// # Errors
-/// The configuration is wrong, or the server cannot start or go on.
+/// The configuration is wrong, or the server fails to start or to run.
 pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(), CliError> {
     if let Some(Action::CheckConfig { file, print }) = &arguments.action {
         let (file, print) = (file.clone(), *print);
@@ -118,7 +118,8 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     let failed = |error: boot::BootError| CliError::Server(error.to_string());
     if arguments.dev {
         sweep_left_over();
-        let memory = memory_folder().map_err(|error| CliError::Server(format!("no folder for the data: {error}")))?;
+        let memory =
+            memory_folder().map_err(|error| CliError::Server(format!("cannot create a data directory: {error}")))?;
         let secrets = arguments.dev_secrets.as_deref().map(DevSecrets::find).transpose()?;
         let (mut config, dev) = development(environment, arguments, memory.path())?;
         if let Some(secrets) = &secrets {
@@ -145,7 +146,7 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
         join(&config, &token)?;
     }
     let running = boot::start(config, None).map_err(failed)?;
-    // Clients of the same user on this machine find the server without being told.
+    // Lets this user's local clients find the server without configuration.
     let here = LocalServer::of(&running.app.config);
     if let Some(address) = &running.app.config.cluster.api_address {
         environment.leave_local_server(&LocalServer { address: address.clone(), ..here.clone() });
@@ -154,7 +155,7 @@ pub(crate) fn run(environment: &Environment, arguments: Arguments) -> Result<(),
     until_stopped(running, greet)
 }
 
-/// A development server, as its flags and variables say, with its data in `memory`.
+/// Configures a development server from flags and variables, with its data in `memory`.
 fn development(environment: &Environment, arguments: Arguments, memory: &Path) -> Result<(Config, Dev), CliError> {
     for (given, flag) in [
         (arguments.config.is_some(), "--config"),
@@ -188,7 +189,7 @@ fn dev_config(address: SocketAddr, memory: &Path) -> Config {
         data: memory.to_owned(),
         listen: config::Listen {
             address,
-            // An address that others reach was asked for by name (a container's, say).
+            // A non-loopback address was requested explicitly, for example in a container.
             tls: if address.ip().is_loopback() { Tls::Plain } else { Tls::PlainAnywhere },
             ..Config::default().listen
         },
@@ -212,8 +213,8 @@ fn dev_client(running: &Running) -> Result<Client, CliError> {
     })?)
 }
 
-/// Says so if `-seal` names another seal than the installation has: it counts for new installations only. The server starts all
-/// the same, since start scripts give the flag each time.
+/// Logs an error if `-seal` differs from the seal of an existing installation. The server still starts, because start
+/// scripts always pass the flag.
 fn point_out_other_seal(config: &Config, asked: &str) -> Result<(), CliError> {
     let found = boot::kind_in_folder(&config.data).map_err(|error| CliError::Server(error.to_string()))?;
     if let Some(found) = found.filter(|found| *found != config.seal.kind.name()) {
@@ -225,7 +226,7 @@ fn point_out_other_seal(config: &Config, asked: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Makes the empty data folder one of a member.
+/// Joins a cluster, initialising the empty data directory.
 fn join(config: &Config, token: &str) -> Result<(), CliError> {
     config.check().map_err(|error| CliError::Server(error.to_string()))?;
     let token = match token {
@@ -235,12 +236,12 @@ fn join(config: &Config, token: &str) -> Result<(), CliError> {
     join_client::join(config, &token, &SystemClock, &OsEntropy).map_err(|error| CliError::Server(error.to_string()))?;
     announce(
         config,
-        "This node was let into the cluster. It gets a copy of everything now, and votes once it has kept up for a while.\n",
+        "This node has joined the cluster. It is now receiving the data, and becomes a voter once it has kept up for a while.\n",
     );
     Ok(())
 }
 
-/// The configuration of a node, for a command that works on its data folder.
+/// The configuration of a node, for a command that works on its data directory.
 ///
 /// # Errors
 /// It cannot be read, or is wrong.
@@ -255,7 +256,7 @@ pub(crate) fn configuration(file: Option<&Path>, data: Option<PathBuf>) -> Resul
     Ok(config)
 }
 
-/// Flags over the file over the defaults.
+/// Builds the configuration: flags override the file, which overrides the defaults.
 fn settle(arguments: Arguments) -> Result<Config, CliError> {
     let mut config = configuration(arguments.config.as_deref(), arguments.data)?;
     if let Some(address) = arguments.listen {
@@ -298,17 +299,17 @@ fn check_config(config: &Config, print: bool) -> Result<(), CliError> {
     if told.is_empty() {
         say("the configuration is fine\n");
     } else {
-        say(&format!("the configuration works, and somebody should look at this:\n{}\n", told.join("\n")));
+        say(&format!("the configuration is valid, with warnings:\n{}\n", told.join("\n")));
     }
     Ok(())
 }
 
-/// Time in which a signal is noticed that came while the node stopped.
+/// How long to wait for a signal that arrived during shutdown.
 const SIGNAL_LOOK: Duration = Duration::from_millis(10);
 
 const DEV_FOLDER: &str = "keyward-dev-";
 
-/// Removes what development servers left behind that were killed: nobody holds the lock of their state any more.
+/// Removes the data of killed development servers, recognised by an unlocked state.
 fn sweep_left_over() {
     for folder in [PathBuf::from("/dev/shm"), std::env::temp_dir()] {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -323,7 +324,7 @@ fn sweep_left_over() {
     }
 }
 
-/// A folder in memory that goes with the process: `/dev/shm` where there is one.
+/// Creates a temporary directory, in `/dev/shm` if possible.
 fn memory_folder() -> io::Result<tempfile::TempDir> {
     let builder = || {
         let mut builder = tempfile::Builder::new();
@@ -333,7 +334,8 @@ fn memory_folder() -> io::Result<tempfile::TempDir> {
     builder().tempdir_in("/dev/shm").or_else(|_| builder().tempdir())
 }
 
-/// Lets `greet` say that the server is ready, and waits. Who reads that may send a signal at once.
+/// Calls `greet` and waits for shutdown. Signal handlers are installed first, since a script may signal as soon as it
+/// sees the banner.
 fn until_stopped(running: Running, greet: impl FnOnce(&Running)) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -350,7 +352,7 @@ fn until_stopped(running: Running, greet: impl FnOnce(&Running)) -> Result<(), C
     if !joined || runtime.block_on(tokio::time::timeout(SIGNAL_LOOK, any(&mut stops))).is_ok() {
         return Ok(());
     }
-    // The same process, so that whoever supervises it sees no failure.
+    // Re-exec in the same process, so that a supervisor sees no failure.
     let mut words = std::env::args_os();
     let mut again = std::process::Command::new(std::env::current_exe().map_err(failed)?);
     let error = again.arg0(words.next().unwrap_or_default()).args(words).exec();
@@ -364,7 +366,7 @@ async fn any([terminate, interrupt]: &mut [Signal; 2]) {
     }
 }
 
-/// Comes back when the server should stop: at a signal, at a failure of the node, or, with `true`, when it has joined its peers.
+/// Returns when the server should stop: `false` on a signal or a node failure, `true` after it has joined its peers.
 async fn signals(running: &Running, stops: &mut [Signal; 2], greet: impl FnOnce(&Running)) -> io::Result<bool> {
     let mut hangup = signal(SignalKind::hangup())?;
     let mut failure = running.failure();
@@ -411,7 +413,7 @@ fn greet(running: &Running) {
     text += &match (app.is_initialised(), app.barrier.is_sealed()) {
         (false, _) if app.cluster.trust().is_some() => "Waiting for the state of the cluster.\n".to_owned(),
         (false, _) if app.cluster.discovery().is_some_and(Discovery::waits) => {
-            "Empty, and waiting for the nodes of cluster.peers; `keyward status` says for what.\n".to_owned()
+            "Empty, and waiting for the nodes of cluster.peers; `keyward status` shows details.\n".to_owned()
         }
         (false, _) => first_steps(&here, app.config.seal.kind),
         (true, true) => "\nSealed. Unseal with: keyward operator unseal\n".to_owned(),
@@ -420,7 +422,7 @@ fn greet(running: &Running) {
     announce(&app.config, &text);
 }
 
-/// What to type after a first start.
+/// The instructions printed at the first start.
 fn first_steps(here: &LocalServer, seal: SealKind) -> String {
     let ca = here.ca.as_ref().map(|ca| format!(" KEYWARD_CACERT={}", ca.display())).unwrap_or_default();
     let unseal = match seal {
@@ -440,7 +442,7 @@ fn first_steps(here: &LocalServer, seal: SealKind) -> String {
     )
 }
 
-/// Tells people something of a server that runs: on standard output, unless that has the records of the audit.
+/// Prints a notice on standard output, or on standard error if the audit stream uses standard output.
 fn announce(config: &Config, text: &str) {
     if config.audit.stream.as_deref() == Some(Path::new(STDOUT)) {
         io::stderr().write_all(text.as_bytes()).ok();

@@ -1,4 +1,4 @@
-//! `status`: one look at the seal, and at the members where there are several. Exit code 0 unsealed, 2 sealed, 1 no answer.
+//! `status`: shows the seal status, and the members of a multi-node cluster. Exit codes: 0 unsealed, 2 sealed, 1 error.
 
 mod backups;
 
@@ -20,10 +20,10 @@ use crate::output::Format;
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {}
 
-/// Shows the seal status, and who leads if the server is unsealed.
+/// Shows the seal status, and the leader if the server is unsealed.
 ///
 /// # Errors
-/// No answer (exit code 1, unlike elsewhere), or sealed (exit code 2, after the table).
+/// The request fails (exit code 1, unlike other commands), or the server is sealed (exit code 2, after the table).
 pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let status = match client.get("sys/seal-status", &[]) {
@@ -57,7 +57,7 @@ pub(crate) fn run(session: &mut Session, _: &Arguments) -> Result<(), CliError> 
 /// Writes a seal status; `leader` may be null.
 ///
 /// # Errors
-/// The output cannot be written, or the asked-for field is not there.
+/// The output cannot be written, or the requested field does not exist.
 pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Result<(), CliError> {
     let mut document = status.clone();
     let (seal, ha, cluster): (SealStatus, LeaderStatus, Members) = (decode(status), decode(leader), decode(leader));
@@ -110,10 +110,10 @@ pub(crate) fn show(session: &mut Session, status: &Value, leader: &Value) -> Res
     session.output.rows(&document, &["Key", "Value"], &rows)
 }
 
-/// Who leads, the members, and the backups. Best effort: the status is worth showing without it.
+/// Merges the leader, members and backup status into one document. Best effort: the seal status is useful without them.
 fn leader(client: &Client) -> Value {
     let mut leader = client.get("sys/leader", &[]).ok().flatten().map_or(Value::Null, |answer| answer.body);
-    // Only for who may see them: a refusal is no reason to show nothing.
+    // These need permissions; a denial must not hide the rest.
     if client.target().token.is_some()
         && let (Some(leader), Ok(Some(answer))) = (leader.as_object_mut(), client.get("sys/cluster/members", &[]))
     {

@@ -1,4 +1,4 @@
-//! `version`: what this binary is, and which data it can open. It asks no server.
+//! `version`: prints the release and the supported data formats, without contacting a server.
 
 use keyward_core::formats::FIRST;
 use keyward_node::build::{API_VERSION, FORMAT, VERSION};
@@ -17,7 +17,7 @@ pub(super) fn run(session: &mut Session) -> Result<(), CliError> {
     if session.env.program() != Program::Keyward {
         return session.output.text(&(session.env.program().compatible_version() + "\n"));
     }
-    // `KEYWARD_FORMAT` does not count: scripts set it for other commands, and cut the version out of this line.
+    // `KEYWARD_FORMAT` is ignored: scripts set it for other commands and parse the version from this line.
     if session.global.format.is_none_or(|format| format == Format::Table) && session.output.field().is_none() {
         return session.output.text(&format!("keyward {VERSION} (knows data formats {FIRST} to {FORMAT})\n"));
     }

@@ -1,4 +1,4 @@
-//! Where the audit files are, and why they cannot be read.
+//! Locates the audit files and explains read errors.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,37 +7,37 @@ use super::Session;
 use crate::error::CliError;
 use keyward_api::audit::AuditKey;
 
-/// The folders that were named, or else the one in which the server says that its files are.
+/// Returns the given directories, or else the one that the server reports.
 ///
 /// # Errors
-/// The server cannot be asked, or is on another machine.
+/// The request fails, or the server is on another machine.
 pub(super) fn folders(session: &mut Session, named: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
     if !named.is_empty() {
         return Ok(named.to_vec());
     }
-    let elsewhere = "name a folder with audit files: -from=PATH";
+    let elsewhere = "specify a directory with audit files: -from=PATH";
     let told = match session.client()?.get("sys/audit-key", &[]) {
         Ok(told) => told,
         Err(error) => {
-            session.output.hint(&format!("the server was asked where its audit files are; without it, {elsewhere}"));
+            session.output.hint(&format!("cannot get the audit directory from the server; {elsewhere}"));
             return Err(error.into());
         }
     };
     let folder = told.as_ref().and_then(|told| told.data::<AuditKey>()?.folder).map(PathBuf::from);
     let Some(folder) = folder else {
-        return Err(CliError::Usage(format!("the server does not say where its audit files are; {elsewhere}")));
+        return Err(CliError::Usage(format!("the server does not report its audit directory; {elsewhere}")));
     };
     match folder.try_exists() {
         Ok(false) => Err(CliError::Usage(format!(
             "the server's audit files are in `{}`, which is not on this machine: run this command there, or copy the files \
-             here and name their folder with -from=PATH",
+             here and pass their directory with -from=PATH",
             folder.display()
         ))),
         Ok(true) | Err(_) => Ok(vec![folder]),
     }
 }
 
-/// The error of somebody who wants to read the files.
+/// Explains an error from reading the audit files.
 pub(super) fn unreadable(folders: &[PathBuf], error: &io::Error) -> CliError {
     let shown = folders.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join("`, `");
     CliError::Local(match error.kind() {
@@ -49,7 +49,7 @@ pub(super) fn unreadable(folders: &[PathBuf], error: &io::Error) -> CliError {
     })
 }
 
-/// That there is nothing to read, or why it cannot be known.
+/// Checks that every path exists and is readable.
 pub(super) fn check(folders: &[PathBuf]) -> Result<(), CliError> {
     let look = |path: &Path| if path.is_dir() { path.read_dir().map(drop) } else { path.metadata().map(drop) };
     match folders.iter().find_map(|path| look(path).err()) {

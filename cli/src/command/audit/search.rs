@@ -1,5 +1,5 @@
-//! `audit search`: who read this secret, what did that token do? The files are searched here; the server tells what records call
-//! the secret, and what the references in them stand for.
+//! `audit search`: searches audit files locally. The server translates between secret paths and the references in
+//! records.
 
 mod names;
 
@@ -19,21 +19,21 @@ use super::{Session, TAMPERED, place};
 use crate::error::CliError;
 use crate::output::Format;
 
-/// Records that are shown together: one question to the server about all of them.
+/// Records per batch; their references are resolved in one request.
 const ROWS: usize = 128;
-/// Damaged lines that are named; others are counted.
+/// Damaged lines reported individually; the rest are only counted.
 const DAMAGED_MAX: u64 = 20;
 
-/// Which records.
+/// Arguments of `audit search`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Times are RFC 3339 (2026-01-31, 2026-01-31T08:00:00Z) or how long ago (30m, 12h, 7d).\nThe files of each node are on that node, for the user that runs the server alone. To search those of several nodes, copy their folders to one place and name them all with -from.\nNames are told to tokens whose policy has `update` on `audit/resolve`; others see the references that the records have. Each name that is looked up is recorded.\nExit codes: 0 searched, 1 searched but for damaged lines, else as other commands.\n\nExamples:\n  keyward audit search -secret=secret/app -action=read -since=24h\n  keyward audit search -token-accessor=8609694a… -format=json\n  keyward audit search -denied -since=2026-01-31 -from node1/audit node2/audit"
+    after_help = "Times are RFC 3339 (2026-01-31, 2026-01-31T08:00:00Z) or a duration before now (30m, 12h, 7d).\nEach node stores its own files, readable only by the server's user. To search several nodes, copy their directories to one machine and pass them all to -from.\nResolving references to names requires `update` on `audit/resolve`; otherwise the references are shown. Each lookup is audited.\nExit codes: 0 success, 1 damaged lines were skipped, otherwise as for other commands.\n\nExamples:\n  keyward audit search -secret=secret/app -action=read -since=24h\n  keyward audit search -token-accessor=8609694a… -format=json\n  keyward audit search -denied -since=2026-01-31 -from node1/audit node2/audit"
 )]
 pub(crate) struct Search {
-    /// About this secret: its mount and path, as `keyward kv get` takes it, or a reference (`rr1.…`)
+    /// Only records about this secret: its mount and path as for `keyward kv get`, or a reference (`rr1.…`)
     #[arg(long, value_name = "PATH")]
     secret: Vec<String>,
-    /// By the token with this accessor, also one that has ended
+    /// Only requests by the token with this accessor, even if it has expired or was revoked
     #[arg(long, value_name = "ACCESSOR")]
     token_accessor: Vec<String>,
     /// Not before this time
@@ -42,21 +42,21 @@ pub(crate) struct Search {
     /// Before this time
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<Timestamp>,
-    /// What was asked: read, write, list, delete, …; audit_resolve for those who searched the audit
+    /// Only this action: read, write, list, delete, …; audit_resolve finds audit searches
     #[arg(long, value_name = "ACTION")]
     action: Vec<String>,
-    /// What happened: SECRET_PERMIT, TOKEN_ISSUED, …
+    /// Only this event: SECRET_PERMIT, TOKEN_ISSUED, …
     #[arg(long, value_name = "EVENT")]
     event: Vec<String>,
-    /// Only what was refused for want of a token or a permission
+    /// Only requests denied for lack of a token or permission
     #[arg(long)]
     denied: bool,
-    /// Folders and files to search, of one node or of all [default: where the server has its own]
+    /// Directories and files of one or more nodes [default: the server's audit directory]
     #[arg(long, value_name = "PATH", num_args = 1..)]
     from: Vec<PathBuf>,
 }
 
-/// A moment, or how long ago.
+/// Parses an absolute time, or a duration before now.
 fn time(text: &str) -> Result<Timestamp, String> {
     let moment = Timestamp::parse_rfc3339(text).or_else(|| Timestamp::parse_rfc3339(&format!("{text}T00:00:00Z")));
     let ago = || duration::parse(text).ok().filter(|nanos| *nanos > 0);
@@ -65,10 +65,10 @@ fn time(text: &str) -> Result<Timestamp, String> {
         .ok_or_else(|| "neither a time like 2026-01-31T08:00:00Z nor how long ago, like 12h".to_owned())
 }
 
-/// Searches and shows.
+/// Searches and prints the records.
 ///
 /// # Errors
-/// The server does not tell what the secret is called, the files cannot be read, or the output not written.
+/// The secret cannot be resolved, the files cannot be read, or the output cannot be written.
 pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliError> {
     if session.output.format() == Format::Yaml {
         return Err(CliError::Usage("records are written as a table or as json, one a line".into()));
@@ -132,13 +132,13 @@ pub(super) fn run(session: &mut Session, arguments: &Search) -> Result<(), CliEr
 }
 
 fn damage(path: &Path, at: u64) -> String {
-    format!("{} at byte {at}: this is no record; `keyward audit verify` says more", path.display())
+    format!("{} at byte {at}: not a valid record; run `keyward audit verify` for details", path.display())
 }
 
-/// What the reader of the result has to know.
+/// Prints hints about an empty or incomplete result.
 fn conclude(session: &mut Session, arguments: &Search, found: u64, damaged: u64) -> Result<(), CliError> {
     if found == 0 {
-        session.output.hint("no record fits");
+        session.output.hint("no matching records");
         if let Some(secret) = arguments.secret.iter().find(|secret| secret.contains("/data/")) {
             let plain = secret.replacen("/data/", "/", 1);
             session.output.hint(&format!("a secret of a KV v2 mount is named without `data/`: -secret={plain}"));
@@ -147,7 +147,7 @@ fn conclude(session: &mut Session, arguments: &Search, found: u64, damaged: u64)
     if damaged == 0 {
         return Ok(());
     }
-    session.output.hint(&format!("{damaged} damaged places were passed over: records may be missing from this result"));
+    session.output.hint(&format!("{damaged} damaged places were skipped: records may be missing from this result"));
     Err(CliError::Quiet(TAMPERED))
 }
 
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_moments_or_ago() {
+    fn parses_absolute_and_relative_times() {
         assert_eq!(time("2026-01-31").unwrap(), Timestamp::parse_rfc3339("2026-01-31T00:00:00Z").unwrap());
         assert_eq!(time("2026-01-31T01:00:00+01:00").unwrap(), time("2026-01-31").unwrap());
         let then = time("7d").unwrap().seconds();

@@ -9,35 +9,35 @@ use keyward_audit::follow::{Follower, Next, streams};
 use super::{Session, place};
 use crate::error::CliError;
 
-/// How often it is looked for new records.
+/// The polling interval for new records.
 const EVERY: Duration = Duration::from_millis(100);
-/// How much is written at a time, in bytes, give or take a record.
+/// The approximate number of bytes per write.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Which records, and how long.
+/// Arguments of `audit tail`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Each record is one line of JSON, as it stands in the file. `seq` of the last line is where to go on: -after=SEQ.\nThe files are filled with zeros ahead of the records, which is why `tail -f` shows nothing. For a log shipper, set audit.stream in the server's configuration.\n\nExamples:\n  keyward audit tail -f\n  keyward audit tail -f -from=/var/lib/keyward/audit | jq -c 'select(.outcome == \"deny\")'\n  keyward audit tail -after=123456 -f"
+    after_help = "Each record is one line of JSON, as stored in the file. To resume, pass the last line's `seq` as -after=SEQ.\nThe files are filled with zeros ahead of the records, which is why `tail -f` shows nothing. For a log shipper, set audit.stream in the server's configuration.\n\nExamples:\n  keyward audit tail -f\n  keyward audit tail -f -from=/var/lib/keyward/audit | jq -c 'select(.outcome == \"deny\")'\n  keyward audit tail -after=123456 -f"
 )]
 pub(crate) struct Tail {
-    /// The folder of a node's audit files [default: where the server has them]
+    /// A node's audit directory [default: the server's]
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
-    /// Go on as records are written
+    /// Keep printing new records
     #[arg(short, long)]
     follow: bool,
-    /// How many of the last records to begin with
+    /// Number of most recent records to show
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 10)]
     lines: u64,
-    /// Begin behind the record with this `seq`; 0 is the beginning
+    /// Start after the record with this `seq`; 0 starts at the beginning
     #[arg(long, value_name = "SEQ", conflicts_with = "lines")]
     after: Option<u64>,
-    /// Which stream, where the folder has those of several nodes
+    /// The stream to read, if the directory has streams of several nodes
     #[arg(long, value_name = "NAME")]
     stream: Option<String>,
 }
 
-/// Writes records until there are no more, or for ever.
+/// Writes records until there are no more, or indefinitely with `-f`.
 ///
 /// # Errors
 /// The files cannot be found or read, or the output not written.
@@ -65,7 +65,9 @@ pub(super) fn run(session: &mut Session, arguments: &Tail) -> Result<(), CliErro
             }
             Next::Damaged(path, at) => {
                 let path = path.display();
-                session.output.hint(&format!("{path} at byte {at}: no record; `keyward audit verify` says more"));
+                session
+                    .output
+                    .hint(&format!("{path} at byte {at}: not a valid record; run `keyward audit verify` for details"));
             }
             Next::Nothing => ended = true,
         }
@@ -82,12 +84,12 @@ pub(super) fn run(session: &mut Session, arguments: &Tail) -> Result<(), CliErro
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "a file does not say when it has more")]
+#[expect(clippy::disallowed_methods, reason = "the files must be polled")]
 fn rest() {
     std::thread::sleep(EVERY);
 }
 
-/// The newest stream of the one node whose files these are.
+/// Returns the newest stream. Fails if the streams belong to several nodes.
 fn newest(streams: &[String], folder: &std::path::Path) -> Result<String, CliError> {
     let node = |stream: &String| stream.rsplit_once('-').map(|(node, _)| node.to_owned());
     let Some(newest) = streams.last() else {
@@ -97,7 +99,7 @@ fn newest(streams: &[String], folder: &std::path::Path) -> Result<String, CliErr
         )));
     };
     if streams.iter().any(|stream| node(stream) != node(newest)) {
-        return Err(CliError::Usage(format!("files of several nodes are here: say -stream={}", streams.join(" or "))));
+        return Err(CliError::Usage(format!("files of several nodes are here: pass -stream={}", streams.join(" or "))));
     }
     Ok(newest.clone())
 }

@@ -18,11 +18,11 @@ pub(super) fn check(status: &BackupStatus, report: &mut Report) {
 fn backup(status: &BackupStatus, report: &mut Report) {
     let age_s = status.last_backup.as_ref().and_then(|last| last.age_s);
     let what = age_s.map_or("no backup was made".to_owned(), |age_s| format!("the last backup is {} old", span(age_s)));
-    let why = "what is in no backup is lost with the data folders";
+    let why = "data that is not backed up is lost with the data directories";
     let destination = status.schedule.as_ref().and_then(|schedule| schedule.destination.as_deref());
     let fix = match destination {
         Some(destination) => {
-            format!("keyward operator backup FILE    # now; then see that the leader can write to {destination}")
+            format!("keyward operator backup FILE    # now; then check that the leader can write to {destination}")
         }
         None => {
             "keyward operator backup /var/backups/keyward/    # or set backup.destination for a schedule".to_owned()

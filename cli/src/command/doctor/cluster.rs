@@ -9,7 +9,7 @@ use super::report::{Check, Report, count, span, split};
 use super::survey::{Node, Survey};
 use crate::error::CliError;
 
-/// A member that is more log entries behind does not keep up.
+/// A member that lags by more log entries gets a warning.
 const LAG_MAX: u64 = 10_000;
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
@@ -42,7 +42,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     }
 }
 
-/// A request without an answer is a finding: a monitor whose token has expired must not report health.
+/// Reports failed requests: a monitor with an expired token must not report a healthy cluster.
 fn unanswered(survey: &Survey, report: &mut Report) {
     let of_nodes = survey.nodes.iter().filter(|node| node.answers());
     let of_nodes = of_nodes.filter_map(|node| Some((node.name.as_deref(), node.error.as_ref()?)));
@@ -117,7 +117,7 @@ fn leader(survey: &Survey, report: &mut Report) {
     }
 }
 
-/// Whether a member answered on the node port just now. Releases that do not ask have no `candidacy`.
+/// Whether a member recently responded on the node port. Older releases report no `candidacy`.
 fn is_connected(member: &Member) -> bool {
     let heard = member.leader || member.last_heard_ms.is_some_and(|ms| ms < 2000);
     heard || member.candidacy.is_some()
@@ -166,7 +166,7 @@ fn quorum(survey: &Survey, report: &mut Report) {
     let why = "one more failure stops reads and writes";
     match survey.cluster.can_be_lost {
         _ if all == 1 => report.ok(Check::Peers, "a single node"),
-        // The node that was asked is cut off; its count says nothing about the others.
+        // The queried node is partitioned, so its count says nothing about the others.
         None if survey.nodes.iter().any(Node::knows_leader) => return,
         _ if connected <= all / 2 => {
             let fix = "systemctl start keyward    # on the missing nodes\n\
@@ -211,7 +211,7 @@ fn versions(survey: &Survey, report: &mut Report) {
     if releases.len() > 1 {
         let each = survey.nodes.iter().filter_map(|node| Some(format!("{} {}", node.name.as_ref()?, release(node)?)));
         let what = format!("releases differ: {}", Vec::from_iter(each).join(", "));
-        let why = "each node answers by its own release, and new features wait for the last one";
+        let why = "nodes may behave differently, and new features need all nodes upgraded";
         report
             .warn(Check::Versions, &what, why, "keyward operator formats    # upgrade the older nodes")
             .see("upgrade");

@@ -23,14 +23,14 @@ use crate::env::LocalServer;
 use crate::error::CliError;
 use crate::output::quoted;
 
-/// Levels of the data folder that are searched.
+/// The maximum search depth in the data directory.
 const DEPTH_MAX: usize = 3;
 
-/// What is known of the server's files.
+/// The known locations of the server's files.
 pub(super) struct Machine(LocalServer);
 
 impl Machine {
-    /// Flags come before what is known of the `local` server at the address that is asked.
+    /// Flags take precedence over the `local` server at the queried address.
     pub(super) fn find(arguments: &Arguments, local: Option<LocalServer>) -> Self {
         let Arguments { config, data } = arguments;
         let data = data.as_ref().and_then(|data| std::path::absolute(data).ok());
@@ -100,7 +100,7 @@ impl Machine {
         match key_file::read(&path) {
             Ok(None) if survey.seal.initialized == Some(false) || !config.data.join("state").exists() => {}
             Ok(None) => {
-                // Without the server's word, or without its configuration, it may have another seal or another path.
+                // Without the server's status or configuration, the seal or the path may be different.
                 let is_sure = kind.is_some() && (self.0.config.is_some() || self.0.key_file.is_some());
                 let status = if is_sure { Status::Fail } else { Status::Warn };
                 report
@@ -108,9 +108,9 @@ impl Machine {
                     .see("incidents/sealed");
             }
             Ok(Some(_)) if path.starts_with(&config.data) => {
-                let why = "a copy of the folder, or the disk, is enough to read every secret";
+                let why = "a copy of the directory, or the disk, is enough to read every secret";
                 let fix = format!("mv {typed} /etc/keyward/seal/key    # then set seal.key_file, and restart");
-                report.warn(Check::Seal, "the key file is in the data folder", why, &fix).see("install");
+                report.warn(Check::Seal, "the key file is in the data directory", why, &fix).see("install");
             }
             Ok(Some(_)) => {}
             Err(KeyFileError::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {}
@@ -130,13 +130,13 @@ impl Machine {
         } else if let (Ok(key), Ok(data)) = (fs::metadata(&path), fs::metadata(&config.data))
             && !may_read(&data, &key)
         {
-            let what = format!("the owner of the data folder cannot read the key file {shown}");
+            let what = format!("the owner of the data directory cannot read the key file {shown}");
             report.fail(Check::Permissions, &what, why, &format!("chgrp {} {typed} && chmod 640 {typed}", data.gid()));
         }
     }
 }
 
-/// Whether the owner of the data folder, who is the server's user, can read a file. It may be in any group but root's.
+/// Whether the server's user, who owns the data directory, can read a file. The user may be in any group but root's.
 fn may_read(data: &Metadata, file: &Metadata) -> bool {
     let by_group = file.mode() & 0o040 != 0 && (file.gid() != 0 || data.gid() == 0);
     data.uid() == 0 || file.uid() == data.uid() || by_group
@@ -150,16 +150,17 @@ fn folder(data: &Path, report: &mut Report) {
             return report.skip(Check::Permissions, &format!("only root and the server's user can read {shown}"));
         }
         Err(error) => {
-            let what = split(&CliError::file(data, "cannot open the data folder", &error)).0;
+            let what = split(&CliError::file(data, "cannot open the data directory", &error)).0;
             let why = "a server that starts without its data begins a new installation";
             report.fail(Check::Data, &what, why, "findmnt    # is its volume mounted?");
-            return report.skip(Check::Permissions, "there is no data folder");
+            return report.skip(Check::Permissions, "there is no data directory");
         }
     };
     let parts = ["identity.json", "state", "log", "audit"];
     let missing: Vec<_> = parts.into_iter().filter(|part| !data.join(part).exists()).collect();
     if (1..parts.len()).contains(&missing.len()) {
-        let (what, why) = (format!("{shown} lacks {}", missing.join(", ")), "the server needs all parts of its folder");
+        let (what, why) =
+            (format!("{shown} lacks {}", missing.join(", ")), "the server needs all parts of its directory");
         report.fail(Check::Data, &what, why, node::LOG).see("incidents/damaged-file");
     }
     // A volume may belong to root while the server writes to it as a member of its group.
@@ -195,7 +196,7 @@ fn find(folder: &Path, depth: usize, wanted: &dyn Fn(&Metadata) -> bool) -> Opti
     })
 }
 
-/// What systemd knows: why the service ended, and whether the clock is synchronised.
+/// Asks systemd why the service exited and whether the clock is synchronised.
 fn service(survey: &Survey, report: &mut Report) {
     let output = |program: &str, arguments: &[&str]| {
         let done = Command::new(program).args(arguments).output().ok().filter(|done| done.status.success())?;

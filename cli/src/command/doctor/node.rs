@@ -9,19 +9,20 @@ use super::survey::Node;
 use crate::command::operator::cells::number;
 use crate::error::CliError;
 
-/// Differences of clocks that are a warning and a failure. Nodes tolerate five minutes.
+/// Clock skew thresholds for a warning and a failure. Nodes tolerate five minutes.
 const CLOCK_WARN_S: u64 = 5;
 const CLOCK_FAIL_S: u64 = 300;
 /// A disk is low below 1 GiB, and below a tenth of its size unless that is more than 10 GiB.
 const DISK_LOW_BYTES: (u64, u64) = (1 << 30, 10 << 30);
 /// A flush of the log that takes longer is slow.
 const FLUSH_SLOW_S: f64 = 1.0;
-/// The API's certificate should have been renewed this long before its end.
+/// Warn when the API certificate expires within this time.
 const CERTIFICATE_WARN_S: i64 = 14 * 86_400;
 
 /// The command that shows a server's log.
 pub(super) const LOG: &str = "journalctl -u keyward -n 50";
-const DISK_FIX: &str = "du -sh /var/lib/keyward/*    # the data folder; archive old audit files, or enlarge the disk";
+const DISK_FIX: &str =
+    "du -sh /var/lib/keyward/*    # the data directory; archive old audit files, or enlarge the disk";
 
 pub(super) fn check(node: &Node, report: &mut Report) {
     connection(node, report);
@@ -53,7 +54,7 @@ fn connection(node: &Node, report: &mut Report) {
                 };
             report.fail(Check::Certificates, &what, why, &hints).on(name).see("incidents/untrusted-certificate");
         }
-        // Whether another member is down, or only out of reach from here, is for the check of the peers to say.
+        // The peer check decides whether another member is down or only unreachable from here.
         _ if !node.is_entry => {}
         Some(Fault::ConnectionRefused | Fault::Timeout | Fault::NoRoute) => {
             let origin = hints.lines().last().unwrap_or_default();
@@ -72,7 +73,7 @@ fn seal(node: &Node, report: &mut Report) {
     let (seal, address) = (&node.seal, &node.address);
     let kind = seal.kind.as_deref().unwrap_or_default();
     let finding = if seal.initialized == Some(false) {
-        let why = "it is new, still joining, or was started without its data folder";
+        let why = "it is new, still joining, or was started without its data directory";
         let fix = format!("keyward operator init -address={address}    # only for a new installation");
         report.fail(Check::Seal, "not initialised", why, &fix).see("incidents/sealed")
     } else if node.is_unsealed() {
@@ -89,7 +90,7 @@ fn seal(node: &Node, report: &mut Report) {
             _ => "asks for the passphrase".to_owned(),
         };
         let fix = format!("keyward operator unseal -address={address}    # {how}");
-        let why = "a sealed node answers 503 and cannot lead";
+        let why = "a sealed node returns 503 and cannot lead";
         report.fail(Check::Seal, &format!("sealed ({kind})"), why, &fix).see("incidents/sealed")
     };
     finding.on(node.name.as_deref());
@@ -110,7 +111,7 @@ fn clock(node: &Node, report: &mut Report) {
     finding.on(node.name.as_deref());
 }
 
-/// Judges the space of a data folder. `is_full` is the server's own verdict, if it gave one.
+/// Checks the free space of a data directory. `is_full` is the server's own verdict, if available.
 pub(super) fn space(space: Space, is_full: Option<bool>, report: &mut Report) -> &mut Finding {
     let what = format!("{} of {} free", size(space.free), size(space.size));
     let why = format!("a node takes no writes below {}, and no reads when nothing is left", size(RESERVE_BYTES));
@@ -153,11 +154,11 @@ fn data(node: &Node, report: &mut Report) {
         Some(errors) if errors > 0.0 => {
             let fix = match name {
                 Some(name) => {
-                    format!("keyward operator join-token -replace={name}    # then join with an empty folder")
+                    format!("keyward operator join-token -replace={name}    # then join with an empty directory")
                 }
-                None => "keyward operator restore FILE    # into an empty folder; keep the damaged one".to_owned(),
+                None => "keyward operator restore FILE    # into an empty directory; keep the damaged one".to_owned(),
             };
-            let why = "the disk or somebody changed the database; requests for that data get 500";
+            let why = "the database is corrupt or was tampered with; requests for that data get 500";
             report.fail(Check::Data, "damaged data was found", why, &fix).on(name).see("incidents/damaged-file");
         }
         Some(_) => {

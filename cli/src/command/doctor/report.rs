@@ -50,7 +50,7 @@ pub(super) struct Finding {
     node: Option<String>,
     what: String,
     why: Option<String>,
-    /// Commands to type, one a line.
+    /// Suggested commands, one per line.
     fix: Vec<String>,
     /// A page of the manual.
     see: Option<String>,
@@ -81,7 +81,7 @@ impl Report {
         self.add(Status::Ok, check, what, "", "")
     }
 
-    /// Says why a check was not made, unless it has a finding.
+    /// Records why a check was skipped, unless it has a finding.
     pub(super) fn skip(&mut self, check: Check, what: &str) {
         if !self.has(check) {
             self.add(Status::Skipped, check, what, "", "");
@@ -123,7 +123,7 @@ impl Report {
 
     /// Prints text for people, or a document for programs.
     pub(super) fn print(&mut self, output: &mut Output) -> Result<(), CliError> {
-        // What the server did not tell may have been found on this machine.
+        // A check skipped for the server may have been run on the local files.
         let made: Vec<Check> =
             self.findings.iter().map(|finding| finding.check).filter(|check| self.has(*check)).collect();
         self.findings.retain(|finding| finding.status != Status::Skipped || !made.contains(&finding.check));
@@ -133,7 +133,7 @@ impl Report {
         output.text(&printable(&self.text()))
     }
 
-    /// What is healthy comes first, so that the problems stay on the screen.
+    /// Healthy checks come first, so that the problems stay on the screen.
     fn text(&self) -> String {
         let with = |status| self.findings.iter().filter(|finding| finding.status == status).collect::<Vec<_>>();
         let name = |finding: &Finding| format!("{:?}", finding.check).to_lowercase();

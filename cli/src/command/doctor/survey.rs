@@ -1,4 +1,4 @@
-//! What the nodes say about themselves. Every request may fail; the rest is still asked.
+//! Collects the status of all nodes. A failed request does not stop the others.
 
 use keyward_api::backup::BackupStatus;
 use keyward_api::cluster::{Member, Members};
@@ -15,7 +15,7 @@ use crate::error::CliError;
 /// A cluster has at most 9 members, and some that join or leave.
 const NODES_MAX: usize = 32;
 
-/// The answers of a cluster. What was not answered is null.
+/// The responses of a cluster. Missing ones are `None` or the default.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     pub(super) nodes: Vec<Node>,
@@ -27,12 +27,12 @@ pub(super) struct Survey {
     pub(super) backups: Option<BackupStatus>,
     /// The data of `sys/seals`.
     pub(super) seals: Seals,
-    /// Why one of these three is missing.
+    /// The errors of those three requests.
     pub(super) errors: Vec<CliError>,
     pub(super) has_token: bool,
 }
 
-/// The answers of one node.
+/// The responses of one node.
 #[derive(Debug, Default)]
 pub(super) struct Node {
     /// Its name as a member, or its address; `None` if it is the only one in the report.
@@ -46,21 +46,21 @@ pub(super) struct Node {
     pub(super) leader: LeaderStatus,
     /// `sys/metrics`.
     pub(super) metrics: Option<Metrics>,
-    /// Why the seal status is missing, or else the metrics.
+    /// The error of the seal status request, or else of the metrics request.
     pub(super) error: Option<CliError>,
     /// This machine's clock, in seconds since 1970.
     pub(super) now_s: i64,
-    /// Seconds that its clock is at least ahead of this machine's; negative if it is behind.
+    /// A lower bound in seconds on how far its clock is ahead of this machine's; negative if it is behind.
     pub(super) ahead_s: Option<i64>,
 }
 
 impl Survey {
-    /// Asks the client's server, and all members that it names.
+    /// Queries the client's server and all members that it lists.
     pub(super) fn take(client: &Client) -> Self {
         let entry = Node { is_entry: true, ..Node::ask(client) };
         let has_token = client.target().token.is_some();
         let mut survey = Self { seal: entry.seal.clone(), has_token, ..Self::default() };
-        // A node that is sealed or cannot write its audit still says who leads.
+        // A node that is sealed or cannot write its audit trail still reports the leader.
         let leader =
             || peer(client, entry.leader.leader_address.as_deref()?).filter(|_| entry.leader.is_self == Some(false));
         let source = if entry.is_unsealed() && entry.metrics.is_some() { None } else { leader() };
@@ -75,7 +75,7 @@ impl Survey {
         survey
     }
 
-    /// The survey of an address that could not be asked.
+    /// The survey of an address that could not be queried.
     pub(super) fn failed(address: &str, error: CliError) -> Self {
         let node = Node { address: address.to_owned(), is_entry: true, error: Some(error), ..Node::default() };
         Self { nodes: vec![node], ..Self::default() }
@@ -97,12 +97,12 @@ impl Survey {
         }
     }
 
-    /// Asks all members at once, so that the dead ones cost one timeout together.
+    /// Queries all members concurrently, so that unreachable ones cost a single timeout.
     fn ask_members(&self, client: &Client, entry: Node) -> Vec<Node> {
         let members = self.members();
         let ask = |member: &Member| {
             let address = member.api_address.as_deref()?;
-            // An address that members share is a load balancer's: any of them may answer.
+            // A shared address belongs to a load balancer, so any member might respond.
             let is_own = members.iter().filter(|other| other.api_address == member.api_address).count() == 1;
             let node = Node::ask(&peer(client, address).filter(|_| is_own)?);
             Some(Node { name: Some(self.name(member)), is_entry: node.address == entry.address, ..node })
@@ -119,7 +119,7 @@ impl Survey {
         nodes
     }
 
-    /// What commands accept for a member: its name, or its id if the name is not unique.
+    /// The identifier that commands accept for a member: its name, or its ID if the name is not unique.
     pub(super) fn name(&self, member: &Member) -> String {
         let is_unique = self.members().iter().filter(|other| other.name == member.name).count() == 1;
         member.name.as_deref().filter(|_| is_unique).or(member.raft_id.as_deref()).unwrap_or_default().to_owned()
@@ -161,7 +161,7 @@ impl Node {
         self.leader.has_leader()
     }
 
-    /// What happened instead of an HTTP answer.
+    /// The transport error, if there was no HTTP response.
     pub(super) fn fault(&self) -> Option<&Fault> {
         match &self.error {
             Some(CliError::Unreachable(unreachable)) => Some(&unreachable.fault),
@@ -188,7 +188,7 @@ fn get<T: DeserializeOwned + Default>(client: &Client, path: &str) -> Result<T, 
     Ok(client.get(path, &[])?.map(|response| response.decode()).unwrap_or_default())
 }
 
-/// How far the node's clock lies outside the time of the request, so that a slow answer is not taken for a wrong clock.
+/// How far the node's time lies outside the interval of the request, so that latency is not mistaken for skew.
 fn clock(client: &Client) -> Option<i64> {
     let before = SystemClock.now().seconds();
     let query = [("standbycode", "200"), ("sealedcode", "200"), ("uninitcode", "200")];

@@ -1,4 +1,4 @@
-//! Thresholds, and states that take days to reach. `tests/tests/doctor.rs` has real clusters.
+//! Tests of thresholds and of states that take days to reach. The integration tests cover real clusters.
 
 use keyward_api::decode;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ fn clocks_and_certificates() {
 }
 
 #[test]
-fn free_space_is_judged_by_the_size_of_the_disk() {
+fn free_space_thresholds_depend_on_disk_size() {
     for (free_mib, size_gib, status) in [
         (191_u64, 2_u64, Status::Fail),
         (900, 2, Status::Warn),
@@ -78,7 +78,7 @@ fn a_member_far_behind_is_a_warning() {
 }
 
 #[test]
-fn the_token_goes_to_other_machines_over_tls_only() {
+fn token_is_sent_to_other_machines_only_over_tls() {
     for (entry, member, follows) in [
         ("https://a.example", "https://b.example", true),
         ("https://a.example", "http://b.example", false),

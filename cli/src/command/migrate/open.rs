@@ -1,9 +1,9 @@
-//! `migrate open`: what a snapshot of Vault or OpenBao holds comes to this server.
+//! `migrate open`: imports a Vault or OpenBao snapshot.
 //!
-//! The file is opened here, so its unseal keys never reach the server. It is read twice: first the server only says what would
-//! happen, and after the question it happens.
+//! The file is decrypted locally, so its unseal keys never reach the server. It is read twice: for a dry run, and after
+//! confirmation for the import.
 //!
-//! The import itself is in [`keyward_migrate`]; this module asks and prints.
+//! The import itself is in [`keyward_migrate`]; this module prompts and prints.
 
 mod unlock;
 
@@ -21,54 +21,54 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
 
-/// Which snapshot, and how.
+/// Arguments of `migrate open`.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Shows what would come over, and at a terminal asks before anything changes. A later snapshot of the same Vault brings what \
-                  changed there, and leaves what changed here.\n\nExamples:\n  keyward migrate open vault.snap\n  keyward migrate open \
+    after_help = "Shows the plan and, at a terminal, asks for confirmation. A later snapshot of the same Vault imports what \
+                  changed there, and keeps local changes.\n\nExamples:\n  keyward migrate open vault.snap\n  keyward migrate open \
                   -unseal-keys=keys.txt -dry-run vault.snap\n  keyward migrate open -mount=secret=vault-secret /var/lib/vault/data"
 )]
 pub(crate) struct Open {
-    /// The unseal keys, one a line, or what `vault operator init` printed; `-` is standard input [default: ask]
+    /// The unseal keys, one per line, or the output of `vault operator init`; `-` is standard input [default: prompt]
     #[arg(long, value_name = "FILE")]
     unseal_keys: Option<String>,
-    /// Only show what would come over
+    /// Only show what would be imported
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask first; without a terminal nobody is asked
+    /// Skip the confirmation; there is none without a terminal
     #[arg(long)]
     yes: bool,
-    /// Put a mount at another path, and let the policies follow: secret=vault-secret, auth/approle=auth/vault-approle
+    /// Import a mount at another path and rewrite the policies: secret=vault-secret, auth/approle=auth/vault-approle
     #[arg(long, value_name = "THERE=HERE")]
     mount: Vec<String>,
-    /// Give a policy another name, and let roles, users and tokens follow; the same name uses the policy that is here
+    /// Rename a policy, also in roles, users and tokens; the same name uses the existing policy
     #[arg(long, value_name = "THERE=HERE")]
     policy: Vec<String>,
-    /// Replace what was made or changed here at this path, or with a `/` at its end below it
+    /// Overwrite local changes at this path, or below it if it ends in `/`
     #[arg(long, value_name = "PATH")]
     replace: Vec<String>,
-    /// Bring root tokens, too; only a root token may
+    /// Also import root tokens; requires a root token
     #[arg(long)]
     root_tokens: bool,
-    /// Go on although log-ins had a second factor, which they do not have here
+    /// Continue even though logins required MFA, which they will not in Keyward
     #[arg(long)]
     without_mfa: bool,
-    /// Go on although policies, entities, groups or revocation lists cannot be kept here
+    /// Continue even if some policies, entities, groups or revocation lists cannot be imported
     #[arg(long)]
     partial: bool,
-    /// Go on although a later snapshot of this Vault was opened here: what came with that is taken back
+    /// Continue even if a later snapshot of this Vault was imported; its changes are reverted
     #[arg(long)]
     older: bool,
     #[command(flatten)]
     transit: unlock::Transit,
-    /// What `vault operator raft snapshot save` wrote, or the folder of a stopped Vault with `file` storage
+    /// The output of `vault operator raft snapshot save`, or the directory of a stopped Vault with `file` storage
     file: PathBuf,
 }
 
-/// Opens the snapshot.
+/// Imports the snapshot.
 ///
 /// # Errors
-/// The file or the keys are wrong; refused; something was changed on both sides, or did not come as planned.
+/// The file or the keys are wrong, a request fails, an item changed on both sides, or the result differs from the plan.
 pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
     if session.global.only_shows() {
         return Err(CliError::Usage("this command sends many requests; -dry-run shows what they would do".into()));
@@ -131,7 +131,7 @@ pub(super) fn run(session: &mut Session, open: &Open) -> Result<(), CliError> {
         }
     }
     if result.is_err() {
-        session.output.hint("a part may have come over; the same command goes on from there");
+        session.output.hint("the import may be partial; run the same command to resume");
         if is_new {
             session.output.hint("it needs the root token in the output of this run: keep that output");
         }

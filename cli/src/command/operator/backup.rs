@@ -1,4 +1,4 @@
-//! `operator backup`: a backup of the running server, checked while it arrives.
+//! `operator backup`: downloads and verifies a backup of the running server.
 
 pub(crate) mod keys;
 
@@ -25,21 +25,22 @@ pub(super) const SNAPSHOT: &str = "sys/storage/raft/snapshot";
 /// Bytes between two flushes of the file. More at once would delay a server on the same disk.
 const FLUSH_BYTES: usize = 2 << 20;
 
-/// Where the backup goes.
+/// Arguments of `operator backup`.
 #[derive(Args, Debug)]
 pub(crate) struct Backup {
-    /// A file, a folder, s3://bucket/prefix, or `-` for standard output. An existing file is replaced once the backup is complete
+    /// A file, a directory, s3://bucket/prefix, or `-` for standard output. An existing file is replaced once the
+    /// backup is complete
     destination: String,
     #[command(flatten)]
     settings: Settings,
 }
 
-/// A backup to look at.
+/// Arguments of `operator raft snapshot inspect`.
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
     /// The backup
     file: PathBuf,
-    /// Also check that this key file opens it
+    /// Also check that this key file decrypts it
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
@@ -47,7 +48,7 @@ pub(crate) struct Inspect {
 /// Makes a backup.
 ///
 /// # Errors
-/// Refused, broken off, or the destination cannot be written.
+/// The request fails or is interrupted, or the destination cannot be written.
 pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliError> {
     let (client, began) = (session.client()?.plain(), Instant::now());
     if arguments.destination == "-" {
@@ -61,10 +62,10 @@ pub(crate) fn run(session: &mut Session, arguments: &Backup) -> Result<(), CliEr
     session.output.say(&format!("\nbacked up in {:.1} s", began.elapsed().as_secs_f64()))
 }
 
-/// Checks a backup without a server, and shows what it holds.
+/// Checks a backup without a server, and shows its summary.
 ///
 /// # Errors
-/// It is no sound backup, or the key file does not open it.
+/// The backup is invalid, or the key file does not open it.
 pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), CliError> {
     let summary = check(&arguments.file)?;
     show(session, &arguments.file.to_string_lossy(), &summary)?;
@@ -76,7 +77,7 @@ pub(crate) fn inspect(session: &mut Session, arguments: &Inspect) -> Result<(), 
 /// Reads a whole backup and compares its checksums.
 ///
 /// # Errors
-/// It is no sound backup.
+/// The backup is invalid.
 pub(crate) fn check(path: &Path) -> Result<Summary, CliError> {
     File::open(path).map_err(BackupError::from).and_then(format::check).map_err(|error| match error {
         BackupError::Io(error) => CliError::file(path, "cannot read", &error),
@@ -87,7 +88,7 @@ pub(crate) fn check(path: &Path) -> Result<Summary, CliError> {
 /// Copies a new backup to `out`, and checks it on the way.
 ///
 /// # Errors
-/// Refused, broken off, or `out` fails. What was written is no backup then.
+/// The request fails or is interrupted, or `out` fails. The data written so far is then not a valid backup.
 pub(crate) fn download(client: &Client, out: &mut dyn Write) -> Result<Summary, CliError> {
     let mut copy = Tee { source: client.open(SNAPSHOT, &[], None)?, out, failure: None };
     let checked = format::check(&mut copy);
@@ -96,19 +97,19 @@ pub(crate) fn download(client: &Client, out: &mut dyn Write) -> Result<Summary, 
     }
     checked.map_err(|error| match error {
         BackupError::Io(_) | BackupError::Cut(_) => {
-            CliError::Server("the backup broke off before its end; if the server cancelled it, its log says why".into())
+            CliError::Server("the backup was interrupted; if the server cancelled it, its log says why".into())
         }
         error => CliError::Server(error.to_string()),
     })
 }
 
-/// Writes a new backup to `path`, with mode 0600. The name never holds a partial file.
+/// Writes a new backup to `path`, with mode 0600. The file is replaced atomically.
 ///
 /// # Errors
 /// As [`download`]. An earlier file of that name is unchanged.
 pub(crate) fn save(client: &Client, path: &Path) -> Result<Summary, CliError> {
     let failed = |error: io::Error| CliError::file(path, "cannot write", &error);
-    // A device or a pipe must not be replaced, nor the link to a file.
+    // Devices, pipes and symlinks must not be replaced.
     if path.metadata().is_ok_and(|found| !found.is_file()) {
         return download(client, &mut File::options().write(true).open(path).map_err(failed)?);
     }
@@ -123,7 +124,7 @@ pub(crate) fn save(client: &Client, path: &Path) -> Result<Summary, CliError> {
     Ok(summary)
 }
 
-/// Shows what the backup called `name` holds.
+/// Prints the summary of the backup `name`.
 ///
 /// # Errors
 /// The output cannot be written.
@@ -142,7 +143,7 @@ pub(crate) fn show(session: &mut Session, name: &str, summary: &Summary) -> Resu
     session.output.facts(&document(name, summary), &facts)
 }
 
-/// The same for programs.
+/// The summary as JSON.
 pub(crate) fn document(name: &str, Summary { manifest, totals, bytes }: &Summary) -> Value {
     json!({
         "backup": name,
@@ -172,7 +173,7 @@ impl<R: Read> Read for Tee<'_, R> {
     }
 }
 
-/// A file that reaches the disk in small steps.
+/// A file that is synced to disk in small steps.
 struct Flushed<'a> {
     file: &'a File,
     unflushed: usize,

@@ -1,4 +1,4 @@
-//! The nodes of a cluster: who they are, how one comes in, how one goes.
+//! Cluster membership: listing, adding and removing nodes.
 
 use clap::Args;
 use keyward_api::cluster::{self as api, Members};
@@ -11,44 +11,44 @@ use crate::command::operator::cells::{cell_of, cell_or_dash};
 use crate::error::CliError;
 use crate::output::Format;
 
-/// A token that lets one node in.
+/// Arguments of `operator join-token`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Example, on the new machine:\n  keyward server --join kwj1.… --listen 10.0.0.2:8200\n  keyward operator join-token -field=join_token | ssh node2 keyward server --join - --listen 10.0.0.2:8200"
 )]
 pub(crate) struct JoinToken {
-    /// How long it can be used, at most 15m [default: 15m]
+    /// The token's TTL, at most 15m [default: 15m]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// Let in only a node of this name
+    /// Only admit a node with this name
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// The node takes the place of this member, by id or name: it gets its vote when it has everything, and the member goes
+    /// Replace this member (ID or name): once the new node has caught up, it becomes a voter and the old one is removed
     #[arg(long, value_name = "NODE")]
     replace: Option<String>,
 }
 
-/// A member.
+/// Arguments of `operator promote`.
 #[derive(Args, Debug)]
 pub(crate) struct Member {
-    /// Its id or name, as `keyward operator members` shows them
+    /// The member's ID or name, as shown by `keyward operator members`
     id: String,
 }
 
-/// A member that goes.
+/// Arguments of `operator remove`.
 #[derive(Args, Debug)]
 pub(crate) struct Remove {
-    /// Its id or name, as `keyward operator members` shows them
+    /// The member's ID or name, as shown by `keyward operator members`
     id: String,
-    /// Also if too few of the others answer for the cluster to go on
+    /// Remove it even if too few other nodes are reachable to keep a quorum
     #[arg(long)]
     force: bool,
 }
 
-/// Makes a join token and shows it.
+/// Creates and prints a join token.
 ///
 /// # Errors
-/// Refused, or the cluster cannot be founded.
+/// The request fails, for example because the cluster cannot be bootstrapped.
 pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result<(), CliError> {
     let mut body = Map::new();
     for (name, value) in [("ttl", &arguments.ttl), ("name", &arguments.name), ("replace", &arguments.replace)] {
@@ -69,10 +69,10 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
     let whom = token.name.as_ref().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
     let name = token.name.as_ref().map(|name| format!("--name {name} ")).unwrap_or_default();
     session.output.hint(&format!(
-        "\nIt lets in {whom}, once, until {}. On the new machine, with an empty data folder:\n\
+        "\nIt admits {whom}, once, until {}. On the new machine, with an empty data directory:\n\
          \x20 keyward server --join - {name}--listen HOST:8200      # asks for the token\n\
          HOST is that machine's own address, where the other nodes reach it.\n\
-         Whoever has it can become a member: hand it over as you would a password.",
+         Anyone with this token can join the cluster: treat it like a password.",
         cell_of(&token.expires)
     ));
     Ok(())
@@ -81,31 +81,31 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
 /// Shows the members.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
     let Some((data, document)) = super::read_data(&session.client()?.plain(), "sys/cluster/members")? else {
-        return Err(CliError::Absent("this server does not know members".into(), None));
+        return Err(CliError::Absent("this server does not report cluster members".into(), None));
     };
     session.output.rows(&document, HEADERS, &rows(&data))?;
     remark(session, &data);
     formats::remark(&mut session.output, &data);
     if let Some(phase) = data.authority_rotation.as_deref().filter(|phase| *phase != "settled") {
-        session.output.hint(&format!("the node authority is being exchanged: {phase}"));
+        session.output.hint(&format!("the node CA is being rotated: {phase}"));
     }
     Ok(())
 }
 
-/// Says what the answer's data mean where something is wrong.
+/// Warns if there is no leader or a member cannot become leader.
 pub(crate) fn remark(session: &mut Session, data: &Members) {
     if data.leader.is_none() {
-        session.output.hint("no node leads: nothing can be written, and how far the members are is not known");
+        session.output.hint("no node leads: writes fail, and the members' lag is unknown");
     }
     if data.members.iter().any(|member| member.candidacy.as_deref() == Some("barred")) {
-        session.output.hint("a node that cannot lead is sealed, or about to end: look at it with `keyward status`");
+        session.output.hint("a node that cannot lead is sealed, or shutting down: check it with `keyward status`");
     }
 }
 
-/// The table's head.
+/// The headers of the members table.
 pub(crate) const HEADERS: &[&str] = &[
     "Id",
     "Name",
@@ -120,7 +120,7 @@ pub(crate) const HEADERS: &[&str] = &[
     "Version",
 ];
 
-/// The table's rows, from the answer's data.
+/// The rows of the members table.
 pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
     let row = |member: &api::Member| {
         let heard = match (member.leader, member.last_heard_ms) {
@@ -152,7 +152,7 @@ pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
     data.members.iter().map(row).collect()
 }
 
-/// The role of a member, whose place it takes, and until when it has to come up if it did not yet.
+/// The member's role, the member that it replaces, and its deadline if it has never connected.
 fn role(data: &Members, member: &api::Member) -> String {
     let mut text = cell_of(&member.role);
     if let Some(old) = member.replaces.as_deref() {
@@ -172,54 +172,56 @@ fn role(data: &Members, member: &api::Member) -> String {
 /// Removes a member.
 ///
 /// # Errors
-/// Refused, or there is no such member.
+/// The request fails, or there is no such member.
 pub(crate) fn remove(session: &mut Session, arguments: &Remove) -> Result<(), CliError> {
     let client = session.client()?;
     let path = format!("sys/cluster/members/{}", arguments.id.trim());
     let force: &[(&str, &str)] = if arguments.force { &[("force", "true")] } else { &[] };
     client.send(Method::Delete, &path, force, None)?.ok_or_else(|| absent(&arguments.id))?;
     session.output.say(&format!(
-        "removed {}; stop it if it still runs, keep its audit files, which alone tell what it answered, and empty its data folder: it \
+        "removed {}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
          holds a copy of everything",
         arguments.id.trim()
     ))
 }
 
-/// Lets a member vote that only listens yet.
+/// Promotes a learner to voter.
 ///
 /// # Errors
-/// Refused, or there is no such member.
+/// The request fails, or there is no such member.
 pub(crate) fn promote(session: &mut Session, arguments: &Member) -> Result<(), CliError> {
     let path = format!("sys/cluster/members/{}/promote", arguments.id.trim());
     session.client()?.send(Method::Post, &path, &[], Some(&json!({})))?.ok_or_else(|| absent(&arguments.id))?;
     session.output.say(&format!("{} votes", arguments.id.trim()))
 }
 
-/// Lets another node lead.
+/// Transfers leadership.
 ///
 /// # Errors
-/// Refused, or nobody can take over.
+/// The request fails, or no other node can become leader.
 pub(crate) fn step_down(session: &mut Session) -> Result<(), CliError> {
     session.client()?.put("sys/step-down", &json!({}))?;
-    session.output.say("another node leads, if there is one; `keyward operator members` shows which")
+    session
+        .output
+        .say("leadership was transferred, if there is another node; `keyward operator members` shows the leader")
 }
 
-/// Begins to exchange the node authority.
+/// Starts a rotation of the node CA.
 ///
 /// # Errors
-/// Refused, or one is under way.
+/// The request fails, or a rotation is in progress.
 pub(crate) fn rotate_ca(session: &mut Session) -> Result<(), CliError> {
     session.client()?.post("sys/cluster/rotate-ca", &json!({}))?;
     session.output.say(
-        "the node authority is being exchanged: members trust both, get new certificates, then forget the old one\n\
-         `keyward operator members` says when it is done; a member that is down keeps it waiting",
+        "the node CA is being rotated: members trust both, get new certificates, then drop the old CA\n\
+         `keyward operator members` says when it is done; a member that is down delays it",
     )
 }
 
 fn absent(id: &str) -> CliError {
     CliError::Absent(
         format!("there is no member `{}`", id.trim()),
-        Some("those there are: `keyward operator members`".into()),
+        Some("list the members: `keyward operator members`".into()),
     )
 }
 
@@ -228,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_has_a_cell_for_every_head() {
+    fn rows_have_a_cell_for_every_header() {
         let data = json!({"members": [
             {"id": "a", "raft_id": "1", "name": "one", "role": "voter", "leader": true, "lag": 0,
              "candidacy": "willing",

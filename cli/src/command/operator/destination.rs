@@ -1,4 +1,4 @@
-//! Folders and S3 buckets on the command line: as destinations of `backup`, and as sources of `restore` and `rehearse`.
+//! Directories and S3 buckets as destinations of `backup` and as sources of `restore` and `rehearse`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,10 +22,10 @@ use super::backup;
 use crate::command::server::read_config;
 use crate::error::CliError;
 
-/// What temporary files leave free: a server may be using the same disk.
+/// Space that temporary files must leave free: a server may be using the same disk.
 const MARGIN_BYTES: u64 = 256 << 20;
 
-/// How S3 is reached.
+/// The source of the S3 settings.
 #[derive(Args, Debug)]
 pub(crate) struct Settings {
     /// A server's configuration, for the S3 settings of its [backup] section [default: AWS_ENDPOINT_URL, AWS_REGION,
@@ -36,7 +36,7 @@ pub(crate) struct Settings {
 
 /// A backup that can be read on this machine.
 pub(crate) struct Fetched {
-    /// Its path or URL, for people.
+    /// Its path or URL, for display.
     pub(crate) name: String,
     /// The file, or a temporary copy of the object.
     pub(crate) path: PathBuf,
@@ -44,7 +44,7 @@ pub(crate) struct Fetched {
 }
 
 impl Settings {
-    /// The configuration that was named.
+    /// Reads the configuration given with `-config`.
     ///
     /// # Errors
     /// It cannot be read.
@@ -73,8 +73,8 @@ impl Settings {
         Ok((format!("{location}{file}"), summary))
     }
 
-    /// The backup that `source` names. Of a folder or a prefix, that is the newest backup of the server's cluster; if the
-    /// server has no cluster yet or does not answer, of the only cluster that has backups there.
+    /// Fetches the backup that `source` names. For a directory or prefix, that is the newest backup of the server's
+    /// cluster, or of the only cluster with backups there if the server is unreachable or has no cluster yet.
     ///
     /// # Errors
     /// There is no such backup, or it cannot be downloaded.
@@ -105,19 +105,19 @@ impl Settings {
     }
 }
 
-/// The cluster of the server, if it answers and is unsealed.
+/// The server's cluster ID, if it is reachable and unsealed.
 pub(super) fn cluster_of(client: &Client) -> Option<Id> {
     Id::from_uuid(&super::seal_status(client).ok()?.cluster_id?)
 }
 
-/// A private temporary folder with room for `bytes`. `/var/tmp` is preferred to `/tmp`, which is often in memory.
+/// A private temporary directory with room for `bytes`. `/var/tmp` is preferred to `/tmp`, which is often in memory.
 pub(super) fn scratch(bytes: u64) -> Result<TempDir, CliError> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("keyward-").permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
     let on_disk = std::env::var_os("TMPDIR").is_none().then(|| builder.tempdir_in("/var/tmp").ok()).flatten();
     let folder = on_disk.map_or_else(|| builder.tempdir(), Ok);
     let folder =
-        folder.map_err(|error| CliError::Local(format!("cannot make a temporary folder: {error}; set TMPDIR")))?;
+        folder.map_err(|error| CliError::Local(format!("cannot make a temporary directory: {error}; set TMPDIR")))?;
     let needed = bytes.saturating_add(MARGIN_BYTES);
     if rustix::fs::statvfs(folder.path()).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < needed) {
         let (path, needed) = (folder.path().display(), needed >> 20);

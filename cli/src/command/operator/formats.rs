@@ -1,4 +1,4 @@
-//! The format of the data: which one is in use, which one each node knows, and the switch to a newer one.
+//! `operator formats`: shows and upgrades the data format.
 
 use clap::Args;
 use keyward_api::cluster::{Member, Members};
@@ -10,28 +10,28 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::{Format, Output};
 
-/// Which format to use.
+/// Arguments of `operator formats`.
 #[derive(Args, Debug)]
-#[command(after_help = "A feature that needs a newer format switches it on by itself, when it is first used.\n\
+#[command(after_help = "A feature that needs a newer format enables it automatically on first use.\n\
                         Afterwards no node can go back to an older release.")]
 pub(crate) struct Formats {
-    /// Switch on the newest format now; afterwards no node can go back to an older release
+    /// Upgrade to the newest format now; afterwards no node can be downgraded to an older release
     #[arg(long)]
     upgrade: bool,
-    /// Do not ask
+    /// Skip the confirmation
     #[arg(long, short = 'y', requires = "upgrade")]
     yes: bool,
 }
 
-/// Shows the formats, or switches on the newest.
+/// Shows the formats, or upgrades to the newest.
 ///
 /// # Errors
-/// Refused, or a member does not know it.
+/// The request fails, or a member does not support the newest format.
 pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliError> {
     let client = session.client()?.plain();
     if arguments.upgrade {
         let asks = !arguments.yes && !session.global.only_shows() && input::is_attended();
-        let question = "no node can go back to an older release afterwards. To go on, type `upgrade`";
+        let question = "no node can go back to an older release afterwards. To continue, type `upgrade`";
         if asks && !input::agreed(question, "upgrade")? {
             return Err(CliError::Usage("nothing was changed; --yes switches without asking".into()));
         }
@@ -40,7 +40,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
     }
     let (data, _) = super::read_data::<Members>(&client, "sys/cluster/members")?.unwrap_or_default();
     let Some(formats) = &data.formats else {
-        return Err(CliError::Absent("the node that leads knows format 1 only: upgrade it first".into(), None));
+        return Err(CliError::Absent("the leader supports only format 1: upgrade it first".into(), None));
     };
     let part = |member: &Member| json!({ "name": member.name, "version": member.version, "knows": member.format });
     let members: Vec<Value> = data.members.iter().map(part).collect();
@@ -61,7 +61,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Formats) -> Result<(), CliE
     Ok(())
 }
 
-/// Says so if every member knows a newer format than the one in use.
+/// Prints a hint if every member supports a newer format than the one in use.
 pub(crate) fn remark(output: &mut Output, data: &Members) {
     if let Some(formats) = &data.formats
         && let (Some(in_use), Some(known)) = (formats.in_use, formats.known_by_all)

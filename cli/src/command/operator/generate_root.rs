@@ -1,4 +1,4 @@
-//! `operator generate-root`: a new root token for whoever holds what opens the seal.
+//! `operator generate-root`: generates a root token from the unseal keys.
 
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
@@ -27,42 +27,42 @@ use crate::program::Program;
 const ATTEMPT: &str = "sys/generate-root/attempt";
 const UPDATE: &str = "sys/generate-root/update";
 
-/// Without any flag, the shares are asked for one after the other, and the token is shown at the end.
+/// Without flags, prompts for each share and then shows the token.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 All holders of shares at one terminal:
   keyward operator generate-root
-On the machine of a server that is opened by a key file:
+On the machine of a server with a key file seal:
   keyward operator generate-root -key-file=/var/lib/keyward/seal/key
 Each holder at a terminal of their own; the last one gets the encoded token:
   keyward operator generate-root -init
   keyward operator generate-root -nonce=NONCE -
   keyward operator generate-root -decode=- -otp=OTP")]
 pub(crate) struct GenerateRoot {
-    /// With -nonce: the share, or `-` to be asked for it or read it from standard input
+    /// With -nonce: the share, or `-` to prompt for it or read it from standard input
     share: Option<String>,
-    /// Begin; shows the nonce that the holders need and the one-time password that the token is read with
+    /// Start an attempt; shows the nonce for the key holders and the one-time password that decodes the token
     #[arg(long, group = "step")]
     init: bool,
     /// The one-time password
     #[arg(long, value_name = "OTP")]
     otp: Option<String>,
-    /// The nonce of the generation that the share is for
+    /// The nonce of the attempt that the share is for
     #[arg(long, value_name = "NONCE", group = "step")]
     nonce: Option<String>,
-    /// Read an encoded token with the one-time password; `-` asks for it, or reads it from standard input
+    /// Decode a token with the one-time password; `-` prompts for it or reads it from standard input
     #[arg(long, value_name = "ENCODED", group = "step", requires = "otp")]
     decode: Option<String>,
     /// Show how many shares were given
     #[arg(long, group = "step")]
     status: bool,
-    /// End the generation under way
+    /// Cancel the attempt in progress
     #[arg(long, group = "step")]
     cancel: bool,
-    /// Draw a one-time password for -init -otp; without one the server draws it
+    /// Generate a one-time password for -init -otp; by default the server generates it
     #[arg(long, group = "step")]
     generate_otp: bool,
-    /// The key file of the server, where that opens it [default: that of the server last started here]
+    /// The server's key file, for a key file seal [default: that of the server last started here]
     #[arg(long, value_name = "FILE", conflicts_with = "step")]
     key_file: Option<PathBuf>,
     /// The seal whose keys are entered, if the server has several
@@ -83,14 +83,14 @@ impl GenerateRoot {
 /// Runs one step, or all of them.
 ///
 /// # Errors
-/// Refused, or arguments that cannot be used.
+/// A request fails, or the arguments are invalid.
 pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(), CliError> {
     let client = session.client_with(None)?;
     if let Some(encoded) = &arguments.decode {
         let encoded = if encoded == "-" {
             input::secret("encoded token")?
         } else {
-            // Each alone is worth nothing.
+            // Only the two together are sensitive.
             session.exposed(&["the encoded token".to_owned(), "its one-time password".to_owned()], "give -decode=-");
             Zeroizing::new(encoded.clone())
         };
@@ -102,7 +102,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
     }
     if arguments.cancel {
         client.send(Method::Delete, ATTEMPT, &[], None)?;
-        return session.output.say("no root generation is under way any more");
+        return session.output.say("the root token generation is cancelled");
     }
     if arguments.status {
         return show(session, &status(&client)?);
@@ -119,7 +119,7 @@ pub(crate) fn run(session: &mut Session, arguments: &GenerateRoot) -> Result<(),
         show(session, &begun)?;
         session.output.hint(
             "\nEach holder gives a share: keyward operator generate-root -nonce=NONCE -\n\
-             The last one is shown the encoded token; you read it: keyward operator generate-root -decode=- -otp=OTP",
+             The last one is shown the encoded token; decode it with: keyward operator generate-root -decode=- -otp=OTP",
         );
         return Ok(());
     }
@@ -144,15 +144,15 @@ fn status(client: &Client) -> Result<Response, CliError> {
     client.get(ATTEMPT, &[])?.ok_or_else(absent)
 }
 
-/// All steps for one who has everything that it takes, or to whose terminal the holders come.
+/// Runs all steps at one terminal.
 fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Result<(), CliError> {
     let status: RootGeneration = status(client)?.decode();
     let what = arguments.with.map(Seal::key).or(status.keyward_key.as_deref()).unwrap_or("share").to_owned();
     if status.started == Some(true) {
         return Err(CliError::Server(format!(
-            "a root generation is under way already, and whoever began it reads its token\n\
+            "a root token generation is already in progress; only its initiator can decode the token\n\
              to give it a {what}: keyward operator generate-root -nonce={} -\n\
-             to end it and begin anew: keyward operator generate-root -cancel",
+             to cancel it and start again: keyward operator generate-root -cancel",
             cell_of(&status.nonce)
         )));
     }
@@ -163,7 +163,7 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
         )));
     }
     let at_terminal = io::stdin().is_terminal();
-    // What is not there is found out before anything is begun.
+    // Read the input first, so that a failure leaves no attempt in progress.
     let given = if what == "key file" {
         Some(key_file(session, client, arguments.key_file.as_deref())?)
     } else if at_terminal {
@@ -180,7 +180,7 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
         let key = match &mut lines {
             None => input::secret(&format!("{what} {} of {required}", progress + 1)),
             Some(lines) => lines.next().map(|line| Zeroizing::new(line.trim().to_owned())).ok_or_else(|| {
-                CliError::Usage(format!("too little was given: {what}, {required} of them, one a line"))
+                CliError::Usage(format!("not enough keys: expected {what}, {required} of them, one per line"))
             }),
         };
         let given = key.and_then(|key| Ok(client.put(UPDATE, &json!({"key": key.as_str(), "nonce": begun.nonce}))?));
@@ -189,13 +189,13 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
                 let token = decode(&cell_of(&answer.encoded_token), otp.expose())?;
                 show_token(session, &token)?;
                 session.output.hint(
-                    "\nThis token may do everything, for ever, and is not shown again.\n\
-                     Next: keyward login. When it has done its work: keyward token revoke -self",
+                    "\nThis token has full access, never expires, and is not shown again.\n\
+                     Next: keyward login. When you are done: keyward token revoke -self",
                 );
                 return Ok(());
             }
             Ok(answer) => progress = answer.progress.unwrap_or(progress),
-            // Of several, nobody can say which one was wrong.
+            // The server cannot tell which of several shares was wrong.
             Err(CliError::Refused(refusal)) if at_terminal && lines.is_none() && refusal.status == 400 => {
                 session.output.hint(CliError::Refused(refusal).explain().trim_end());
                 progress = self::status(client)?.decode::<RootGeneration>().progress.unwrap_or(0);
@@ -208,9 +208,9 @@ fn guide(session: &mut Session, client: &Client, arguments: &GenerateRoot) -> Re
     }
 }
 
-/// The token that was given out under a one-time password.
+/// Decodes a token with its one-time password.
 fn decode(encoded: &str, otp: &str) -> Result<Secret<String>, CliError> {
-    let wrong = || CliError::Usage("the encoded token and the one-time password do not belong together".into());
+    let wrong = || CliError::Usage("the encoded token and the one-time password do not match".into());
     let bytes = STANDARD_NO_PAD.decode(encoded.trim().trim_end_matches('=')).map_err(|_| wrong())?;
     if bytes.len() != otp.len() {
         return Err(wrong());
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_with_its_one_time_password_only() {
+    fn token_decodes_only_with_its_one_time_password() {
         let (token, otp) = ("s.abcdefghijklmnopqrstuvwx", "ABCDEFGHIJKLMNOPQRSTUVWXYZ");
         let encoded = STANDARD_NO_PAD.encode(token.bytes().zip(otp.bytes()).map(|(a, b)| a ^ b).collect::<Vec<_>>());
         assert_eq!(decode(&encoded, otp).unwrap().expose(), token);

@@ -1,4 +1,4 @@
-//! `operator init`: the keys of a new server.
+//! `operator init`: initialises a new server.
 
 use clap::Args;
 use keyward_api::Hidden;
@@ -14,30 +14,30 @@ use crate::error::CliError;
 use crate::input;
 use crate::output::Format;
 
-/// How the key is shared out.
+/// Arguments of `operator init`.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Init {
-    /// Shares of the key, for a server that people open by shares [default: 5]
+    /// Number of key shares, for a Shamir seal [default: 5]
     #[arg(long, short = 'n', value_name = "NUMBER")]
     key_shares: Option<u64>,
-    /// Shares that unseal together [default: 3]
+    /// Number of shares needed to unseal [default: 3]
     #[arg(long, short = 't', value_name = "NUMBER")]
     key_threshold: Option<u64>,
-    /// Shares of the recovery key: they open the server if its key file, passphrase or shares are lost
+    /// Number of recovery shares; they unseal the server if its key file, passphrase or shares are lost
     #[arg(long, value_name = "NUMBER")]
     recovery_shares: Option<u64>,
-    /// Recovery shares that count together
+    /// Number of recovery shares needed to unseal
     #[arg(long, value_name = "NUMBER")]
     recovery_threshold: Option<u64>,
-    /// Only show whether it is initialised: exit code 0 if so, 2 if not, 1 without an answer
+    /// Only show whether the server is initialised: exit code 0 if so, 2 if not, 1 on an error
     #[arg(long)]
     status: bool,
 }
 
-/// Makes the keys, or shows whether there are any.
+/// Initialises the server, or shows whether it is initialised.
 ///
 /// # Errors
-/// Refused, or arguments that do not go with the server's seal.
+/// The request fails, or the arguments do not suit the server's seal.
 pub(crate) fn run(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
     if arguments.status { status(session) } else { init(session, arguments) }
 }
@@ -67,29 +67,29 @@ pub(crate) struct NewKeys {
 }
 
 impl NewKeys {
-    /// Initialises a server as the command does without flags, and shows its keys. Programs get them as the member `init` of a
-    /// document, which the caller ends.
+    /// Initialises a server with the defaults and prints its keys. In JSON or YAML they are the field `init` of a
+    /// document that the caller must end.
     ///
     /// # Errors
-    /// Refused, or the output cannot be written.
+    /// The request fails, or the output cannot be written.
     pub(crate) fn make_and_show(session: &mut Session) -> Result<Self, CliError> {
         let client = session.client_with(None)?;
         let (asked, response) = make_keys(&client, &Init::default())?;
-        let made = response.decode();
+        let made: InitKeys = response.decode();
         let lost = |error| not_shown(&asked, error);
         if session.output.format() == Format::Table {
             session.output.text(&format!("{}\n", shown(&made))).map_err(lost)?;
-            session.output.hint("Keep all of that: it is not shown again.");
+            session.output.hint("Store these keys: they are not shown again.");
         } else {
             session.output.begin_document("init", &response.body).map_err(lost)?;
         }
         Ok(Self { client, asked, made })
     }
 
-    /// Unseals the server, and gives the root token.
+    /// Unseals the server and returns the root token.
     ///
     /// # Errors
-    /// Refused.
+    /// A request fails.
     pub(crate) fn unseal(&self) -> Result<Secret<String>, CliError> {
         let Self { client, asked, made } = self;
         let mut keys = made.keys_base64.iter().chain(&asked.passphrase);
@@ -102,7 +102,7 @@ impl NewKeys {
     }
 }
 
-/// What was asked, and the answer.
+/// Initialises the server. Returns the request and the response.
 fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response), CliError> {
     let status = super::seal_status(client)?;
     let seal = status.kind.as_deref().unwrap_or_default();
@@ -122,7 +122,7 @@ fn make_keys(client: &Client, arguments: &Init) -> Result<(InitRequest, Response
     Ok((asked, answer))
 }
 
-/// Shares and root token, for people.
+/// Formats the shares and the root token as text.
 fn shown(keys: &InitKeys) -> String {
     let mut text = String::new();
     for (list, label) in [(&keys.keys_base64, "Unseal Key"), (&keys.recovery_keys_base64, "Recovery Key")] {
@@ -153,22 +153,23 @@ fn init(session: &mut Session, arguments: &Init) -> Result<(), CliError> {
             _ => String::new(),
         };
         session.output.hint(&format!(
-            "\nKeep the shares apart from each other and from the server: whoever has enough of them has everything,\n\
-             and without them nobody has anything. They are not shown again.\n\
+            "\nKeep the shares apart from each other and from the server: anyone with enough of them can read all data,\n\
+             and without them the data is lost. They are not shown again.\n\
              Next: keyward operator unseal{often}"
         ));
     }
     Ok(())
 }
 
-/// The keys exist and could not be shown. WHY not the error of the output: a closed pipe ends other commands in silence.
+/// The error for keys that were created but not printed. A plain output error would not do: a closed pipe exits
+/// silently.
 fn not_shown(asked: &InitRequest, error: CliError) -> CliError {
     let why = match error {
         CliError::Output(error) => error.kind().to_string(),
         other => other.explain().trim_start_matches("error: ").trim_end().to_owned(),
     };
     let way_out = match asked.secret_shares {
-        Some(_) => "nobody can unseal it; it holds no data yet: stop it, empty its data folder, and begin again",
+        Some(_) => "it cannot be unsealed; it holds no data yet: stop it, empty its data directory, and begin again",
         None => "its key file or passphrase gives another root token: `keyward operator generate-root`",
     };
     CliError::Server(format!(
@@ -177,7 +178,7 @@ fn not_shown(asked: &InitRequest, error: CliError) -> CliError {
 }
 
 impl Init {
-    /// Shares of a key that lies in a file are not what anybody wants: says what they may have meant.
+    /// Rejects key shares for a key file seal and suggests alternatives.
     fn refuse_key_shares(&self) -> Result<(), CliError> {
         if self.key_shares.is_none() && self.key_threshold.is_none() {
             return Ok(());
@@ -187,14 +188,14 @@ impl Init {
             "this server is opened by its key file, so its key has no shares; nothing was done\n\
              for shares that open it if the file is lost:\n\
              \x20 keyward operator init -recovery-shares={shares} -recovery-threshold={threshold}\n\
-             for a server that people open by shares, stop it, and start it with an empty data folder:\n\
+             for a server that is unsealed with shares, stop it, and start it with an empty data directory:\n\
              \x20 keyward server -seal=shamir     # or seal.kind = \"shamir\" in the configuration\n\
              \x20 keyward operator init -key-shares={shares} -key-threshold={threshold}"
         )))
     }
 }
 
-/// Adds the members that `vault operator init -format=json` writes, for scripts that read those.
+/// Adds the fields of `vault operator init -format=json`, for scripts that read them.
 fn add_names_of_vault(answer: &mut Value, keys: &InitKeys, asked: &InitRequest) {
     let added = json!({
         "unseal_keys_b64": keys.keys_base64,

@@ -1,4 +1,4 @@
-//! `operator raft`: members and backups, under the names that `vault` has for them.
+//! `operator raft`: Vault-compatible commands for members and backups.
 
 use clap::Subcommand;
 use keyward_api::cluster::{Member, Members};
@@ -9,31 +9,31 @@ use crate::command::Session;
 use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
 
-/// What to do with them.
+/// Subcommands of `operator raft`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Show the nodes of the cluster; `keyward operator members` says more about them
+    /// List the nodes of the cluster; `keyward operator members` shows more details
     ListPeers,
-    /// Make, check or restore a backup
+    /// Create, check or restore a backup
     #[command(subcommand)]
     Snapshot(Snapshot),
 }
 
-/// What to do with a backup.
+/// Subcommands of `operator raft snapshot`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Snapshot {
     /// The same as `keyward operator backup`
     Save(backup::Backup),
     /// Replace all data of an initialised single node by a backup
     Restore(restore::Replace),
-    /// Check a backup and show what it holds; needs no server and no key
+    /// Check a backup and show its summary; needs no server and no key
     Inspect(backup::Inspect),
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// Refused.
+/// A request fails.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     match command {
         Command::ListPeers => list_peers(session),
@@ -46,7 +46,7 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
 /// Shows the members in the shape that scripts for `vault` read.
 fn list_peers(session: &mut Session) -> Result<(), CliError> {
     let Some((data, _)) = super::read_data::<Members>(&session.client()?, "sys/cluster/members")? else {
-        return Err(CliError::Absent("this server does not know members".into(), None));
+        return Err(CliError::Absent("this server does not report cluster members".into(), None));
     };
     let row = |member: &Member| {
         let state = if member.leader { "leader" } else { "follower" };

@@ -1,4 +1,4 @@
-//! `operator recover`: the one command for a cluster that lost its majority for good, on the node that is left.
+//! `operator recover`: recovers a cluster from one surviving node after a permanent loss of quorum.
 
 use std::io;
 use std::net::{IpAddr, TcpStream, ToSocketAddrs as _};
@@ -16,54 +16,53 @@ use keyward_server::boot::recovery::{Other, Role, Stopped};
 use reqwest::Url;
 use serde_json::{Value, json};
 
-use crate::command::operator::cells::number;
 use crate::command::{Session, server};
 use crate::error::CliError;
 use crate::input;
 
-/// Time for another node to say whether it knows a leader, and to take a connection.
+/// The timeout for probing another node's API or node port.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The node that is left. Its server must be stopped.
+/// Arguments of `operator recover`. The node's server must be stopped.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Look first, on every node that is left, and go on with the one that has the last entry:\n  keyward operator recover --data /var/lib/keyward --check\n  keyward operator recover --data /var/lib/keyward"
+    after_help = "Run --check on every surviving node first, then recover the one with the highest last entry:\n  keyward operator recover --data /var/lib/keyward --check\n  keyward operator recover --data /var/lib/keyward"
 )]
 pub(crate) struct Recover {
     /// The configuration file of the node
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Its data folder [default: ./keyward-data]
+    /// Its data directory [default: ./keyward-data]
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
-    /// Only show what this node knows, and who answers
+    /// Only show this node's state and which members are reachable
     #[arg(long)]
     check: bool,
-    /// Do not ask
+    /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Also if other members answer that could go on without it
+    /// Recover even if the reachable members could continue without it
     #[arg(long)]
     force: bool,
 }
 
-/// What another member says when it is asked.
+/// The result of probing another member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Seen {
-    /// Nobody is at its addresses.
+    /// Nothing listens at its addresses.
     Silent,
-    /// Its address is not known, or this machine cannot ask there: it may well run.
+    /// Its address is unknown or cannot be probed from here, so it may be running.
     Unasked,
-    /// It runs, and knows no leader, or does not say.
+    /// It is running, but reports no leader.
     Answers,
-    /// It leads, or follows a leader.
+    /// It is the leader or follows one.
     HasLeader,
 }
 
-/// Shows what is known and what is lost, asks, and makes the node the only one.
+/// Shows the node's state and the possible loss, asks for confirmation, and makes the node the only member.
 ///
 /// # Errors
-/// The node runs, cannot be used, or is not the last; nobody agreed; something cannot be written.
+/// The node is running, unusable or not the only survivor; the user declines; or a write fails.
 pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliError> {
     let failed = |error: BootError| CliError::Server(error.to_string());
     let config = server::configuration(arguments.config.as_deref(), arguments.data.clone())?;
@@ -84,27 +83,27 @@ pub(crate) fn run(session: &mut Session, arguments: &Recover) -> Result<(), CliE
     }
     match objection {
         Some(objection) if !arguments.force => {
-            return Err(CliError::Usage(format!("{objection}\nif you know better, say --force")));
+            return Err(CliError::Usage(format!("{objection}\nto recover anyway, pass --force")));
         }
-        Some(objection) => session.output.hint(&format!("\n{objection}\ngoing on all the same, because of --force")),
+        Some(objection) => session.output.hint(&format!("\n{objection}\ncontinuing anyway because of --force")),
         None => {}
     }
     let last = stopped.remains().last.map_or(0, |last| last.index).to_string();
-    let question = format!("To go on with this node alone, type the number of its last entry ({last})");
+    let question = format!("To continue with this node alone, type the number of its last entry ({last})");
     if !arguments.yes && !input::agreed(&question, &last)? {
-        return Err(CliError::Usage("nothing was changed: nobody agreed; without a terminal, say --yes".into()));
+        return Err(CliError::Usage("nothing was changed: not confirmed; without a terminal, pass --yes".into()));
     }
     let recovery = stopped.recover(&SystemClock, &OsEntropy).map_err(failed)?;
     session.output.say(&format!(
         "This node is the only member from entry {last} on; it is in its audit trail.\n\
-         Start it: the cluster becomes {} as soon as it is unsealed. Then let new nodes join, with empty data folders.\n\
+         Start it: the cluster becomes {} as soon as it is unsealed. Then let new nodes join, with empty data directories.\n\
          The nodes that were left out must not be started again: two of them together would be a cluster of their own.",
         recovery.cluster.to_uuid()
     ))
 }
 
-/// Asks a member, by the URL of its API, whether there is a leader, and, if nobody says, at its node port, whether it is there.
-/// Whoever answers need not prove who it is: its word can only hold us back.
+/// Asks a member's API for the leader, and probes its node port if the API does not respond. The peer is not
+/// authenticated: its response can only prevent a recovery.
 fn ask(api: Option<&str>, node: Option<&str>) -> Seen {
     let Some(node) = node else { return Seen::Unasked };
     match api.map_or(Seen::Unasked, |api| ask_api(reached_at(api, node))) {
@@ -113,8 +112,8 @@ fn ask(api: Option<&str>, node: Option<&str>) -> Seen {
     }
 }
 
-/// The URL under which the API at `api` is reached from another machine: one that listens on every address, or on its own
-/// alone, is looked for where its node port is.
+/// The URL of the API as seen from another machine: a wildcard or loopback host is replaced by the host of the node
+/// port.
 fn reached_at(api: &str, node: &str) -> String {
     let Ok(mut url) = Url::parse(api) else { return api.to_owned() };
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -122,7 +121,7 @@ fn reached_at(api: &str, node: &str) -> String {
     if host == "localhost" || host.parse().is_ok_and(is_own) {
         let host = node.rsplit_once(':').map_or(node, |(host, _)| host);
         if url.set_host(Some(host)).is_err() {
-            return api.to_owned(); // the node port is asked, too
+            return api.to_owned(); // the node port is probed as well
         }
     }
     url.into()
@@ -146,12 +145,12 @@ fn ask_api(address: String) -> Seen {
             _ => Seen::Answers,
         },
         Err(Error::Invalid(_) | Error::Local(_)) => Seen::Unasked,
-        // Somebody is there, whatever is wrong with what it said.
+        // Any response, even an invalid one, shows that the member is running.
         Ok(_) | Err(_) => Seen::Answers,
     }
 }
 
-/// Whether somebody takes a connection at a node port.
+/// Checks whether a node port accepts connections.
 fn knock(address: &str) -> Seen {
     let Ok(found) = address.to_socket_addrs() else { return Seen::Unasked };
     let mut seen = Seen::Unasked;
@@ -167,12 +166,12 @@ fn knock(address: &str) -> Seen {
     seen
 }
 
-/// Why this is not the time for it, if it is not.
+/// The reason not to recover, if there is one.
 fn objection(stopped: &Stopped, others: &[(Other, Seen)]) -> Option<String> {
     let name = |other: &Other| other.row.as_ref().map_or_else(|| number(other), |row| row.name.clone());
     if let Some((other, _)) = others.iter().find(|(_, seen)| *seen == Seen::HasLeader) {
         return Some(format!(
-            "{} answers and has a leader: the cluster goes on, and this node is only to be started, or to join anew",
+            "{} answers and has a leader: the cluster is working; just start this node or let it rejoin",
             name(other)
         ));
     }
@@ -181,7 +180,7 @@ fn objection(stopped: &Stopped, others: &[(Other, Seen)]) -> Option<String> {
     let able = answering.count() + usize::from(is_voter(stopped.role()));
     if able > stopped.voters() / 2 {
         return Some(format!(
-            "{able} of {} voters are a majority, with this one: start this node, and the cluster goes on",
+            "{able} of {} voters are a majority, with this one: start this node, and the cluster will resume",
             stopped.voters()
         ));
     }
@@ -189,7 +188,7 @@ fn objection(stopped: &Stopped, others: &[(Other, Seen)]) -> Option<String> {
         format!(
             "{} could not be asked at {} and may well run: find out whether it does",
             name(other),
-            other.address.as_deref().unwrap_or("an address that nobody knows")
+            other.address.as_deref().unwrap_or("an unknown address")
         )
     })
 }
@@ -244,8 +243,8 @@ fn show(session: &mut Session, stopped: &Stopped, others: &[(Other, Seen)]) -> R
     }
     session.output.rows(&document, &["What", "Known Here"], &rows)?;
     session.output.hint(&format!(
-        "\nLost is what was acknowledged after entry {last} and reached only nodes that are gone; nobody can say how much.\n\
-         What this node has up to entry {last} is kept, also where no majority is known to have had it.",
+        "\nWrites acknowledged after entry {last} that reached only the missing nodes are lost; their number is unknown.\n\
+         This node's entries up to {last} are kept, even those not known to be committed.",
         last = shown(index)
     ));
     Ok(())
@@ -276,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_a_connection_is_there() {
+    fn open_node_port_counts_as_running() {
         let ((listener, node), (gone, nobody)) = (port(), port());
         drop(gone);
         let api = format!("http://{nobody}");
@@ -284,13 +283,13 @@ mod tests {
         assert_eq!(ask(None, Some(&node)), Seen::Answers, "it has no row yet");
         drop(listener);
         assert_eq!(ask(Some(&api), Some(&node)), Seen::Silent);
-        assert_eq!(ask(Some("http://[::1"), Some(&node)), Seen::Silent, "nobody is at its node port");
+        assert_eq!(ask(Some("http://[::1"), Some(&node)), Seen::Silent, "its node port is closed");
         assert_eq!(ask(Some(&api), None), Seen::Unasked);
         assert_eq!(ask(Some(&api), Some("no-such-host.invalid:8201")), Seen::Unasked);
     }
 
     #[test]
-    fn an_api_that_does_not_speak_as_it_should_is_there() {
+    fn invalid_api_response_counts_as_running() {
         let ((listener, address), (gone, nobody)) = (port(), port());
         drop(gone);
         let speaking = std::thread::spawn(move || {
@@ -303,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn an_api_that_is_everywhere_or_at_home_is_looked_for_at_its_node() {
+    fn wildcard_and_loopback_hosts_use_the_node_host() {
         for (api, node, url) in [
             ("https://0.0.0.0:8200", "10.0.0.2:8201", "https://10.0.0.2:8200/"),
             ("https://[::]:8200", "[fd00::2]:8201", "https://[fd00::2]:8200/"),

@@ -1,6 +1,7 @@
-//! `operator rehearse`: restores a backup into a temporary folder, verifies it, and reports the result to its cluster.
+//! `operator rehearse`: restores a backup into a temporary directory, verifies it, and reports the result to its
+//! cluster.
 //!
-//! No server is started on the copy, so it can do nothing outside.
+//! No server is started on the copy, so it has no external effects.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -27,13 +28,13 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::output::Format;
 
-/// What to rehearse, and with which key.
+/// Arguments of `operator rehearse`.
 #[derive(Args, Debug)]
 pub(crate) struct Rehearse {
-    /// A backup; or a folder or s3://bucket/prefix, for its newest backup [default: the destination of the schedule]
+    /// A backup, or a directory or s3://bucket/prefix for its newest backup [default: the destination of the schedule]
     source: Option<String>,
-    /// A key file of the cluster, or a file with its passphrase or with one share a line [default: the key file of a server
-    /// on this machine; else shares or the passphrase are asked for, or read from standard input]
+    /// A key file of the cluster, or a file with its passphrase or one share per line [default: the key file of a local
+    /// server; otherwise prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     #[command(flatten)]
@@ -114,14 +115,14 @@ fn scheduled(client: &Client, config: Option<&Config>) -> Result<String, CliErro
     }
     let status = client.get("sys/backups/status", &[])?.and_then(|response| response.data::<BackupStatus>());
     status.and_then(|status| status.schedule?.destination).ok_or_else(|| {
-        CliError::Usage("the server has no backup schedule: name a backup, a folder or s3://bucket/prefix".into())
+        CliError::Usage("the server has no backup schedule: name a backup, a directory or s3://bucket/prefix".into())
     })
 }
 
 fn report(client: &Client, cluster: Option<Id>, result: &Value) -> Result<(), String> {
     match destination::cluster_of(client) {
         None => Err(format!("no unsealed server answers at {}", client.base())),
-        own if own != cluster => Err(format!("this is no backup of the cluster at {}", client.base())),
+        own if own != cluster => Err(format!("this is not a backup of the cluster at {}", client.base())),
         _ => {
             let sent = client.post("sys/backups/rehearsal", result);
             sent.map(drop)

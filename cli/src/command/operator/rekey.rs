@@ -14,7 +14,7 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::input;
 
-/// Without a step, the present keys are asked for one after the other, or read from standard input, one a line.
+/// Without a step flag, prompts for the current keys or reads them from standard input, one per line.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 New shares, a new passphrase or new key files, whichever the server has:
@@ -28,10 +28,10 @@ Each holder at a terminal of their own; the last one gets the new shares:
   keyward operator rekey -nonce=NONCE
   keyward operator rekey -verify")]
 pub(crate) struct Rekey {
-    /// With -nonce: the key; without it, or with `-`, it is asked for or read from standard input
+    /// With -nonce: the key; if omitted or `-`, prompt for it or read it from standard input
     #[arg(requires = "nonce")]
     key: Option<String>,
-    /// The seal that gets new keys; a kind that the server lacks replaces its present seal
+    /// The seal that gets new keys; a kind that the server lacks replaces its current seal
     #[arg(long, value_name = "SEAL")]
     seal: Option<Seal>,
     /// As in Vault: `recovery` is the same as -seal=recovery
@@ -44,16 +44,16 @@ pub(crate) struct Rekey {
     keys: NewKeys,
     #[command(flatten)]
     proof: Proof,
-    /// Give a key to the rekey of this nonce
+    /// Submit a key to the rekey with this nonce
     #[arg(long, value_name = "NONCE", conflicts_with = "init")]
     nonce: Option<String>,
-    /// Enter new shares, which puts them into effect; with -init, demand that
+    /// Enter the new shares to put them into effect; with -init, require this step
     #[arg(long)]
     verify: bool,
     /// Show the rekey in progress
     #[arg(long, conflicts_with_all = ["init", "cancel"])]
     status: bool,
-    /// End the rekey in progress; with -verify, only restart its verification
+    /// Cancel the rekey in progress; with -verify, only restart its verification
     #[arg(long, conflicts_with = "init")]
     cancel: bool,
 }
@@ -61,13 +61,13 @@ pub(crate) struct Rekey {
 /// The keys of a new seal.
 #[derive(Args, Debug)]
 pub(crate) struct NewKeys {
-    /// Number of new shares [default: as now, or 5]
+    /// Number of new shares [default: unchanged, or 5]
     #[arg(long, short = 'n', value_name = "NUMBER")]
     key_shares: Option<u64>,
-    /// New shares that open the seal together [default: as now, or 3]
+    /// Number of new shares needed to unseal [default: unchanged, or 3]
     #[arg(long, short = 't', value_name = "NUMBER")]
     key_threshold: Option<u64>,
-    /// A file with the new passphrase; at a terminal it is asked for otherwise
+    /// A file with the new passphrase [default: prompt at a terminal]
     #[arg(long, value_name = "FILE")]
     new_passphrase_file: Option<String>,
 }
@@ -75,13 +75,13 @@ pub(crate) struct NewKeys {
 /// How a change of seals is authorised.
 #[derive(Args, Debug)]
 pub(crate) struct Proof {
-    /// The present seal whose keys are entered
+    /// The current seal whose keys are entered
     #[arg(long, value_name = "SEAL")]
     with: Option<Seal>,
     /// Authorise with this key file of a node; or, together with --with, a file with shares or the passphrase
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Only begin, and show the nonce for `keyward operator rekey -nonce`
+    /// Only start the rekey, and show the nonce for `keyward operator rekey -nonce`
     #[arg(long)]
     init: bool,
 }
@@ -89,7 +89,7 @@ pub(crate) struct Proof {
 /// Runs one step, or all of them.
 ///
 /// # Errors
-/// Refused, or arguments that cannot be used.
+/// A request fails, or the arguments are invalid.
 pub(crate) fn run(session: &mut Session, arguments: &Rekey) -> Result<(), CliError> {
     let client = session.client()?.plain();
     if arguments.cancel {

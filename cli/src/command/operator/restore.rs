@@ -19,26 +19,26 @@ use crate::command::Session;
 use crate::error::CliError;
 use crate::output::Format;
 
-/// What `status` and a restore say about the pause.
+/// The notice that `status` and `restore` print for a paused cluster.
 pub(crate) const PAUSED: &str = "The cluster is paused: it serves its own data, but calls no other store, rotates nothing and makes no \
                                  scheduled backups.\nOnce the cluster that made the backup is stopped for good: keyward operator resume";
 
-/// What to restore, and with which key.
+/// Arguments of `operator restore`.
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// The backup; or a folder or s3://bucket/prefix, for its newest backup
+    /// A backup, or a directory or s3://bucket/prefix for its newest backup
     file: String,
-    /// A key file of the cluster that made the backup, or a file with its passphrase or with one share a line [default: the
-    /// node's own key file if it fits; else shares or the passphrase are asked for, or read from standard input]
+    /// A key file of the cluster that made the backup, or a file with its passphrase or one share per line [default:
+    /// the node's own key file if it matches; otherwise prompt, or read standard input]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Bring back only this secret or folder, as new versions in the running cluster
+    /// Restore only this secret or folder, as new versions in the running cluster
     #[arg(long, value_name = "MOUNT/PATH")]
     path: Option<String>,
     /// Revoke all tokens of the backup, including root tokens
     #[arg(long, conflicts_with = "path")]
     revoke_tokens: bool,
-    /// Ask for no key; the holders of the shares run `keyward operator unseal` afterwards
+    /// Restore without a key; the share holders run `keyward operator unseal` afterwards
     #[arg(long, conflicts_with_all = ["path", "key_file"])]
     unseal_later: bool,
     /// Check and show what would be done, and change nothing
@@ -48,12 +48,12 @@ pub(crate) struct Restore {
     settings: Settings,
 }
 
-/// A restore as `vault` does it.
+/// Arguments of `operator raft snapshot restore`.
 #[derive(Args, Debug)]
 pub(crate) struct Replace {
     /// The backup
     file: PathBuf,
-    /// Also take a backup that the node's keys do not open; the node is then unsealed with the keys of the backup
+    /// Also accept a backup that the node's keys cannot decrypt; the node must then be unsealed with the backup's keys
     #[arg(long)]
     force: bool,
 }
@@ -61,7 +61,7 @@ pub(crate) struct Replace {
 /// Restores a backup, or a part of it.
 ///
 /// # Errors
-/// The backup is not sound, no key opens it, or the server refuses.
+/// The backup is invalid, no key opens it, or the server refuses.
 pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliError> {
     let began = Instant::now();
     let fetched = arguments.settings.fetch(&session.client_with(None)?.plain(), &arguments.file)?;
@@ -74,14 +74,14 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
     let has_key = client.post("sys/restore/check", &json!(summary.manifest))?.decode::<RestoreCheck>().key_file_opens;
     let (keys, source): (Vec<SecretBytes>, String) = match arguments.key_file.as_deref() {
         None if has_key => (Vec::new(), "The node's own key file opens it.".into()),
-        None if arguments.unseal_later => (Vec::new(), "No key is at hand: the node will be sealed.".into()),
-        None => (keys::ask(&summary.manifest, None)?, "What you gave opens it.".into()),
+        None if arguments.unseal_later => (Vec::new(), "No key is available: the node will be sealed.".into()),
+        None => (keys::ask(&summary.manifest, None)?, "The given key opens it.".into()),
         Some(key_file) => (keys::ask(&summary.manifest, Some(key_file))?, format!("{} opens it.", key_file.display())),
     };
     session.output.say(&source)?;
     let mut document = backup::document(&fetched.name, &summary);
     if arguments.dry_run {
-        return conclude(session, &document, "The node would take it. Nothing was changed.");
+        return conclude(session, &document, "The node would accept it. Nothing was changed.");
     }
     let flags = [("revoke_tokens", arguments.revoke_tokens), ("unseal_later", arguments.unseal_later)];
     let query: Vec<_> = flags.iter().filter(|(_, set)| *set).map(|(name, _)| (*name, "true")).collect();
@@ -101,7 +101,7 @@ pub(crate) fn run(session: &mut Session, arguments: &Restore) -> Result<(), CliE
 /// Replaces the data of an initialised single node.
 ///
 /// # Errors
-/// The backup is not sound, or the server refuses.
+/// The backup is invalid, or the server refuses.
 pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), CliError> {
     let (client, began) = (session.client()?.plain(), Instant::now());
     if super::seal_status(&client)?.initialized == Some(false) {
@@ -118,14 +118,14 @@ pub(crate) fn replace(session: &mut Session, arguments: &Replace) -> Result<(), 
 /// Ends the pause after a restore.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn resume(session: &mut Session) -> Result<(), CliError> {
     let (resumed, data) = super::split_data::<Resumed>(session.client()?.plain().post("sys/resume", &json!({}))?);
     let text = if resumed.was_paused { "the cluster is resumed" } else { "the cluster was not paused" };
     conclude(session, &data, text)
 }
 
-/// Checks the backup, and tells people what it holds.
+/// Verifies the backup and, in table format, prints its summary.
 fn introduce(session: &mut Session, name: &str, file: &Path) -> Result<Summary, CliError> {
     if name == "-" || file.metadata().is_ok_and(|found| !found.is_file()) {
         return Err(CliError::Usage(format!(
@@ -140,17 +140,20 @@ fn introduce(session: &mut Session, name: &str, file: &Path) -> Result<Summary, 
     Ok(summary)
 }
 
-/// What the operator has to know and to do after a restore.
+/// The result of a restore and the operator's next steps.
 fn report(done: &Restored, revoked: bool, began: Instant) -> String {
     let identity = done.cluster_id.as_ref().map_or("a new cluster".into(), |id| format!("the new cluster {id}"));
     let mut lines = vec![
         format!("Restored in {:.1} s as {identity}.\n", began.elapsed().as_secs_f64()),
-        "Old nodes and join tokens are void. Add nodes with empty data folders: keyward operator join-token".to_owned(),
+        "Old nodes and join tokens are void. Add nodes with empty data directories: keyward operator join-token"
+            .to_owned(),
     ];
     lines.push(match (revoked, done.root_token.as_ref().map(Hidden::expose)) {
-        (false, _) => "Tokens and leases go on as of the backup: tokens that were revoked since then work again.\n\
+        (false, _) => {
+            "Tokens and leases are restored as of the backup: tokens that were revoked since then work again.\n\
                        Revoke those again; `operator restore -revoke-tokens` into an empty node ends all tokens."
-            .to_owned(),
+                .to_owned()
+        }
         (true, Some(token)) => format!("All tokens are revoked. The new root token is not shown again: {token}"),
         (true, None) => "All tokens are revoked. For a root token: keyward operator generate-root".to_owned(),
     });

@@ -1,4 +1,4 @@
-//! `operator seals`: the seals of an installation, any one of which opens it.
+//! `operator seals`: manages the seals of an installation. Any one of them can unseal it.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use crate::command::Session;
 use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
 
-/// How often, and at what interval, the command looks whether the nodes have enrolled their key files.
+/// How many times, and at what interval, to poll for the enrolment of new key files.
 const ROLLOUT_POLLS: usize = 25;
 const ROLLOUT_PAUSE: Duration = Duration::from_millis(200);
 
-/// What to do with the seals.
+/// Subcommands of `operator seals`.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Show the seals
     List,
-    /// Add a seal beside the others
+    /// Add another seal
     Add {
         /// The kind of the new seal
         seal: Seal,
@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         proof: Proof,
     },
-    /// Remove a seal, with the keys of one that stays
+    /// Remove a seal, authorised by the keys of a remaining one
     Remove {
         /// The seal to remove
         seal: Seal,
@@ -76,16 +76,16 @@ impl Seal {
         }
     }
 
-    /// Its entry in what [`read`] gave.
+    /// Finds this seal in the result of [`read`].
     pub(super) fn find(self, seals: &Seals) -> Option<&SealInfo> {
         seals.seals.iter().find(|seal| seal.name.as_deref() == Some(self.name()))
     }
 }
 
-/// Runs one of them.
+/// Runs a subcommand.
 ///
 /// # Errors
-/// Refused, or arguments that cannot be used.
+/// A request fails, or the arguments are invalid.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let (seals, document) = read(&client)?;

@@ -15,27 +15,27 @@ use crate::command::{Session, status};
 use crate::error::CliError;
 use crate::input;
 
-/// One share, or the key file.
+/// Arguments of `operator unseal`.
 #[derive(Args, Debug)]
 pub(crate) struct Unseal {
-    /// The share; without it, or with `-`, it is asked for without echo or read from standard input. A server that is opened
-    /// by a key file gets what stands in the file
+    /// The share; if omitted or `-`, prompt without echo or read standard input. For a key file seal, the file's
+    /// content is sent
     share: Option<String>,
     /// The key file of the server [default: that of the server last started here]
     #[arg(long, value_name = "FILE", conflicts_with = "share")]
     key_file: Option<PathBuf>,
-    /// The seal that the key belongs to; needed for recovery shares where there are unseal shares, too
+    /// The seal that the key belongs to; needed for recovery shares if the server also has unseal shares
     #[arg(long, value_name = "SEAL", conflicts_with = "key_file")]
     with: Option<Seal>,
-    /// Forget the shares given so far
+    /// Discard the shares entered so far
     #[arg(long)]
     reset: bool,
 }
 
-/// Gives a share, a passphrase, or the content of the key file.
+/// Submits a share, a passphrase or the content of the key file.
 ///
 /// # Errors
-/// Refused, or nothing to give.
+/// The request fails, or no key is available.
 pub(crate) fn unseal(session: &mut Session, arguments: &Unseal) -> Result<(), CliError> {
     let client = session.client_with(None)?;
     let mut body = match arguments.share.as_deref() {
@@ -61,7 +61,7 @@ const PROMPT: &str = "unseal key or passphrase";
 fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroizing<String>, CliError> {
     let status = super::seal_status(client).unwrap_or_default();
     let has_other = status.shares > Some(1) || status.keyward_seals.len() > 1;
-    // Recovery shares are for a server that its file does not open any more, also if there is one.
+    // Piped input takes precedence: recovery shares are needed when the key file exists but no longer works.
     if given.is_none()
         && has_other
         && !io::stdin().is_terminal()
@@ -77,11 +77,10 @@ fn key(session: &Session, client: &Client, given: Option<&Path>) -> Result<Zeroi
     }
 }
 
-/// What stands in the key file of the server: the one that is `given`, or that of the server that is asked, if this
-/// user started it here.
+/// Reads the `given` key file, or that of the target server if this user started it on this machine.
 ///
 /// # Errors
-/// It is not known, or cannot be read.
+/// The path is unknown, or the file cannot be read.
 pub(super) fn key_file(
     session: &Session,
     client: &Client,
@@ -94,25 +93,25 @@ pub(super) fn key_file(
     let is_service = local.is_service();
     let path = given.map(Path::to_owned).or(local.key_file).ok_or_else(|| {
         CliError::Server(
-            "this server is opened by its key file, and which file that is is not known here\n\
+            "this server is opened by its key file, whose path is unknown here\n\
              run this on the server's machine, as a user who can read the file, with -key-file=FILE; unless seal.key_file says \
-             otherwise, it is `seal/key` in the data folder"
+             otherwise, it is `seal/key` in the data directory"
                 .into(),
         )
     })?;
     let name = path.display().to_string();
     let text = input::document(&name)?;
-    // The service's user can put a link there: root must not send it the content of other files.
+    // The service's user could put a symlink there: root must not send it the content of other files.
     if is_service && !STANDARD.decode(text.trim()).map(Zeroizing::new).is_ok_and(|key| key.len() == 32) {
         return Err(CliError::Local(format!("{name}: not a key: one line of base64 that holds 32 bytes is expected")));
     }
     Ok(Zeroizing::new(text.trim().to_owned()))
 }
 
-/// Has the server forget its keys.
+/// Seals the server.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn seal(session: &mut Session) -> Result<(), CliError> {
     let client = session.client()?;
     client.put("sys/seal", &json!({}))?;

@@ -1,4 +1,4 @@
-//! Secrets of a development server that stand in files.
+//! File-backed secrets for a development server.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,23 +9,23 @@ use serde_json::json;
 
 use crate::error::CliError;
 
-/// A YAML file, or a folder with a file for each secret.
+/// A YAML file, or a directory with one file per secret.
 pub(super) struct DevSecrets {
     kind: &'static str,
-    /// The folder that its configuration names.
+    /// The directory to allow in the configuration.
     folder: PathBuf,
-    /// What is mounted, below that.
+    /// The mounted path, relative to `folder`.
     name: String,
 }
 
 impl DevSecrets {
-    /// Finds out what is at a path.
+    /// Determines whether `path` is a file or a directory.
     ///
     /// # Errors
-    /// Nothing that can be read.
+    /// The path cannot be read.
     pub(super) fn find(path: &Path) -> Result<Self, CliError> {
         let wrong = |why: &dyn std::fmt::Display| CliError::Server(format!("{}: {why}", path.display()));
-        // Not what a link leads to: the link may be changed.
+        // Symlinks are not resolved: their target may change.
         let whole = std::path::absolute(path).map_err(|error| wrong(&error))?;
         if fs::metadata(&whole).map_err(|error| wrong(&error))?.is_dir() {
             return Ok(Self { kind: "file", folder: whole, name: String::new() });
@@ -36,7 +36,7 @@ impl DevSecrets {
         }
     }
 
-    /// Names the folder in the configuration.
+    /// Allows the directory in the configuration.
     pub(super) fn permit(&self, config: &mut Config) {
         let enforcement = &mut config.enforcement;
         let setting =
@@ -44,10 +44,10 @@ impl DevSecrets {
         *setting = Some(self.folder.clone());
     }
 
-    /// Mounts them as everybody would.
+    /// Mounts the secrets through the regular API.
     ///
     /// # Errors
-    /// They cannot be read; the message says where they are wrong.
+    /// The secrets cannot be read; the message locates the error.
     pub(super) fn mount(&self, running: &Running) -> Result<(), CliError> {
         super::dev_client(running)?
             .post("sys/mounts/dev", &json!({ "type": self.kind, "store": { "path": self.name } }))?;

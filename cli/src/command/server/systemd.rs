@@ -6,12 +6,13 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Tells the service manager, if there is one, that the server is ready. A sealed server is ready, too: it waits for people.
+/// Notifies the service manager, if any, that the server is ready. A sealed server counts as ready: it waits for an
+/// operator.
 pub(crate) fn notify_ready() {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
         && let Err(error) = send(&socket)
     {
-        tracing::warn!(error = %error, "systemd could not be told that the service is ready");
+        tracing::warn!(error = %error, "cannot notify systemd of readiness");
     }
 }
 

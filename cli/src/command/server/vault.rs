@@ -24,14 +24,14 @@ use crate::error::CliError;
 use crate::output::quoted;
 use crate::program::Program;
 
-/// What `storage "inmem"` needs of `/dev/shm`, which has only 64 MiB in many containers.
+/// The free space that `storage "inmem"` needs in `/dev/shm`, which has only 64 MiB in many containers.
 const MEMORY_BYTES_MIN: u64 = 1 << 30;
 
 /// The flags of `vault server`.
 #[derive(Debug, clap::Args)]
 #[command(override_usage = "vault server [OPTIONS]")]
 pub(crate) struct Arguments {
-    /// A configuration in HCL or JSON, or a folder of .hcl and .json files; may be given more than once
+    /// A configuration in HCL or JSON, or a directory of .hcl and .json files; may be repeated
     #[arg(long, value_name = "PATH")]
     config: Vec<PathBuf>,
     /// trace, debug, info, warn or error [env: VAULT_LOG_LEVEL]
@@ -52,7 +52,7 @@ pub(crate) struct Arguments {
     /// Where -dev-tls writes vault-ca.pem
     #[arg(long, value_name = "FOLDER")]
     dev_tls_cert_dir: Option<PathBuf>,
-    /// A further name for the certificate of -dev-tls
+    /// An additional name for the certificate of -dev-tls
     #[arg(long, value_name = "NAME")]
     dev_tls_san: Vec<String>,
     /// The root token [env: VAULT_DEV_ROOT_TOKEN_ID]
@@ -64,7 +64,7 @@ pub(crate) struct Arguments {
     /// Do not write the root token to ~/.vault-token
     #[arg(long)]
     dev_no_store_token: bool,
-    /// What the server does anyway
+    /// No effect; the server always does this
     #[arg(long, hide = true)]
     exit_on_core_shutdown: bool,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Arguments {
 /// Runs the server until a signal or a failure ends it.
 ///
 /// # Errors
-/// The configuration cannot be honoured, or the server cannot start or go on.
+/// The configuration cannot be honoured, or the server fails to start or to run.
 pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<(), CliError> {
     // The entry points of container images pass every flag, with an empty value if it is not set.
     let choose = |flag: &Option<String>, name| {
@@ -121,7 +121,7 @@ pub(crate) fn run(environment: &Environment, arguments: &Arguments) -> Result<()
 
 pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
     telemetry::start_at(match level.unwrap_or("info").to_lowercase().as_str() {
-        // Only ours: libraries may log what they send.
+        // Only Keyward's crates: libraries may log the data that they send.
         "trace" | "debug" => "info,keyward_server=debug,keyward_agent=debug",
         "info" | "notice" => "info",
         "warn" | "warning" => "warn",
@@ -131,21 +131,21 @@ pub(crate) fn start_log(level: Option<&str>) -> Result<(), CliError> {
     Ok(())
 }
 
-/// An address as Go writes it: without a host it means all interfaces.
+/// Parses an address in Go's syntax, where an empty host means all interfaces.
 fn socket(text: &str) -> Result<std::net::SocketAddr, CliError> {
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
     config::address(&whole).map_err(|why| CliError::Server(format!("cannot listen on `{text}`: {why}")))
 }
 
-/// A data folder that ends with the process.
+/// Creates a temporary data directory.
 fn scratch(is_dev: bool) -> Result<TempDir, CliError> {
     sweep_left_over();
     let fits = is_dev || files::space(Path::new("/dev/shm")).is_ok_and(|space| space.free >= MEMORY_BYTES_MIN);
     let folder = if fits { memory_folder() } else { TempDir::with_prefix(DEV_FOLDER) };
-    folder.map_err(|error| CliError::Server(format!("no folder for the data: {error}")))
+    folder.map_err(|error| CliError::Server(format!("cannot create a data directory: {error}")))
 }
 
-/// Does what scripts expect to be done when they see the banner, and returns that.
+/// Does the setup that scripts expect before the banner, and returns the banner.
 fn prepare(
     environment: &Environment,
     arguments: &Arguments,

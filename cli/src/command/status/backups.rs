@@ -1,4 +1,4 @@
-//! What `status` shows of `sys/backups/status`.
+//! The backup rows of `status`.
 
 use keyward_api::backup::BackupStatus;
 

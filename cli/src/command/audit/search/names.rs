@@ -1,4 +1,4 @@
-//! What the references in records stand for, as the server tells it.
+//! Resolves the references in audit records through the server.
 
 use std::collections::HashMap;
 
@@ -10,33 +10,33 @@ use serde_json::{Value, json};
 use crate::command::Session;
 use crate::error::CliError;
 
-/// Where the server resolves references.
+/// The endpoint that resolves references.
 const RESOLVE: &str = "audit/resolve";
-/// Names that are remembered; then they are asked for anew.
+/// The cache is cleared above this many entries.
 const KNOWN_MAX: usize = 10_000;
 
-/// A token, as far as it lives still.
+/// A token that still exists.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Token {
     pub(super) accessor: String,
     pub(super) display_name: String,
 }
 
-/// Names that were asked for. `None`: there is none.
+/// A cache of resolved names. `None` marks a reference without a name.
 #[derive(Default)]
 pub(super) struct Names {
     secrets: HashMap<String, Option<String>>,
     tokens: HashMap<String, Option<Token>>,
     nodes: Option<HashMap<String, String>>,
-    /// The server does not tell, and that was said.
+    /// Set once resolution has failed and the user was warned.
     silent: bool,
 }
 
 impl Names {
-    /// The references by which records name a secret.
+    /// Returns the references that records use for a secret.
     ///
     /// # Errors
-    /// The server does not tell.
+    /// The server does not resolve the secret.
     pub(super) fn references(&mut self, session: &mut Session, secret: &str) -> Result<Vec<String>, CliError> {
         if secret.starts_with("rr1.") {
             return Ok(vec![secret.to_owned()]);
@@ -44,22 +44,22 @@ impl Names {
         let told = session.client()?.post(RESOLVE, &json!({ "uri": secret })).inspect_err(|error| {
             if matches!(error, Error::Refused(refusal) if refusal.status == 403) {
                 session.output.hint(
-                    "records name a secret by a keyed reference, and the server tells it only to those whose policy has \
+                    "records name a secret by a keyed reference, and resolving it requires a policy with \
                      `update` on `audit/resolve`",
                 );
             }
         })?;
         let references = told.data::<Resolved>().unwrap_or_default().refs;
         if references.is_empty() {
-            return Err(CliError::Unexpected("the server names no reference".into()));
+            return Err(CliError::Unexpected("the server returned no reference".into()));
         }
-        // Of a secret that is not there nobody else can tell what it was called.
+        // The server cannot map the references of a deleted secret back to its name.
         let uri = if secret.contains("://") { secret.to_owned() } else { references::forms_of(secret).0 };
         self.secrets.extend(references.iter().map(|one| (one.clone(), Some(uri.clone()))));
         Ok(references)
     }
 
-    /// Asks for the names in these records that are not known yet.
+    /// Resolves the references in these records that are not cached yet.
     pub(super) fn learn(&mut self, session: &mut Session, records: &[Value]) {
         if self.nodes.is_none() && !records.is_empty() {
             self.nodes = Some(nodes(session).unwrap_or_default());
@@ -106,17 +106,17 @@ impl Names {
         }
     }
 
-    /// The URI of what the record is about.
+    /// The URI of the record's secret.
     pub(super) fn secret(&self, record: &Value) -> Option<&str> {
         self.secrets.get(reference(record)?)?.as_deref()
     }
 
-    /// The token that called.
+    /// The caller's token.
     pub(super) fn token(&self, record: &Value) -> Option<&Token> {
         self.tokens.get(token(record)?)?.as_ref()
     }
 
-    /// What people call the node.
+    /// The name of the record's node.
     pub(super) fn node(&self, record: &Value) -> Option<&str> {
         self.nodes.as_ref()?.get(record["node"].as_str()?).map(String::as_str)
     }
@@ -130,7 +130,7 @@ pub(super) fn token(record: &Value) -> Option<&str> {
     record["auth"]["token_jti_hash"].as_str()
 }
 
-/// The names of the nodes by their ids, of a cluster that has some.
+/// Node names by ID, if the cluster has any.
 fn nodes(session: &Session) -> Option<HashMap<String, String>> {
     let told = session.client().ok()?.get("sys/audit-heads", &[]).ok()??;
     let named = told.data::<Heads>()?.heads.into_iter().filter_map(|head| {

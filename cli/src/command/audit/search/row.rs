@@ -12,14 +12,14 @@ const HEADERS: [&str; COLUMNS] = ["Time", "Node", "Who", "From", "Action", "What
 /// Blanks between columns.
 const GAP: usize = 3;
 
-/// A table that is written piece by piece: columns only grow.
+/// A table that is written in batches; columns never shrink.
 #[derive(Default)]
 pub(super) struct Table {
     widths: [usize; COLUMNS],
 }
 
 impl Table {
-    /// The next lines; the first ones below their headers.
+    /// Renders a batch of records, with headers before the first.
     pub(super) fn lines(&mut self, records: &[Value], names: &Names) -> String {
         let mut rows: Vec<[String; COLUMNS]> = Vec::new();
         if self.widths == [0; COLUMNS] && !records.is_empty() {
@@ -73,7 +73,7 @@ fn who(record: &Value, names: &Names) -> String {
 
 fn what(record: &Value, names: &Names) -> String {
     let text = |text: &str| text.to_owned();
-    // People know a secret by its mount and path, as `keyward kv get` takes them.
+    // Show the mount and path, as `keyward kv get` takes them.
     let path = |uri: &str| uri.strip_prefix(references::SECRETS).and_then(secret_uri::unescape);
     let resource = names.secret(record).map(|uri| path(uri).unwrap_or_else(|| text(uri)));
     let resource = resource.or_else(|| names::reference(record).map(text));
@@ -82,7 +82,7 @@ fn what(record: &Value, names: &Names) -> String {
     printable(what.as_deref().unwrap_or("-")) + &version.unwrap_or_default()
 }
 
-/// The record on one line, with what its references stand for under `resolved`.
+/// Renders the record as one line of JSON, with the names of its references under `resolved`.
 pub(super) fn json(record: &Value, names: &Names) -> String {
     let mut record = record.clone();
     let mut resolved = json!({});

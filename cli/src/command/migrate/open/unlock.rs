@@ -1,4 +1,4 @@
-//! From a file and its keys to a snapshot that can be read.
+//! Opens a snapshot with its unseal keys or a transit seal.
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
@@ -32,18 +32,18 @@ pub(super) struct Transit {
     /// The path of the transit engine
     #[arg(long, value_name = "PATH", default_value = "transit")]
     transit_mount: String,
-    /// The certificate authority of the transit server [default: those that this machine knows]
+    /// The CA certificate of the transit server [default: the system's trust store]
     #[arg(long, value_name = "FILE")]
     transit_ca_cert: Option<String>,
-    /// A token that may decrypt with the key; `-` is standard input [default: ask]
+    /// A file with a token that may decrypt with the key; `-` is standard input [default: prompt]
     #[arg(long, value_name = "FILE")]
     transit_token_file: Option<String>,
 }
 
-/// Checks the file, gets its keys, and says whose snapshot it is.
+/// Checks the file, unseals it, and prints its product, version and cluster.
 ///
 /// # Errors
-/// The file is not a whole snapshot, or the keys do not open it.
+/// The file is not a complete snapshot, or the keys do not decrypt it.
 pub(super) fn open(session: &mut Session, open: &Open) -> Result<Snapshot, CliError> {
     session.output.progress("reading the snapshot");
     let sealed = Sealed::open(&open.file);
@@ -72,7 +72,7 @@ fn ask(session: &mut Session, needed: u8) -> Result<Vec<Secret<String>>, CliErro
     while keys.len() < needed.into() {
         let key = input::secret(&format!("unseal key {}", keys.len() + 1))?;
         if !check_key(&key) {
-            session.output.hint("that is no unseal key: it has 44 characters of base64, or 64 or 66 of hex");
+            session.output.hint("not an unseal key: expected 44 characters of base64, or 64 or 66 of hex");
         } else if keys.iter().any(|known| known.expose() == &*key) {
             session.output.hint("that key was given already");
         } else {
@@ -97,7 +97,7 @@ fn read_keys(file: &str) -> Result<Vec<Secret<String>>, CliError> {
     Ok(keys)
 }
 
-/// The keys in a file: one a line, or what `vault operator init` printed, as text or JSON.
+/// Parses a key file: one key per line, or the text or JSON output of `vault operator init`.
 fn keys_in(text: &str) -> Vec<Secret<String>> {
     let owned = |key: &str| Secret::new(key.to_owned());
     if let Ok(document @ (Value::Object(_) | Value::Array(_))) = serde_json::from_str(text) {
@@ -115,7 +115,7 @@ fn keys_in(text: &str) -> Vec<Secret<String>> {
 }
 
 impl Transit {
-    /// This client has nothing of the one for Keyward: neither its token nor its certificate.
+    /// Uses a separate client, so that the token and certificate for Keyward are never sent to the transit server.
     fn decrypt(&self, ciphertext: &str) -> Result<Secret<String>, CliError> {
         let (Some(address), Some(key)) = (&self.transit_address, &self.transit_key) else {
             return Err(CliError::Server(
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_found_as_people_keep_them() {
+    fn parses_common_key_file_formats() {
         for (text, expected) in [
             ("a\r\n\r\n  b  \r\n", &["a", "b"][..]),
             ("# production\na # Ann's\n", &["a"]),

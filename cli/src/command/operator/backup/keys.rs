@@ -1,4 +1,4 @@
-//! Gets what opens a backup: a key file, a passphrase, or shares.
+//! Reads the keys that decrypt a backup: a key file, a passphrase or shares.
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
@@ -11,16 +11,16 @@ use keyward_model::SecretBytes;
 use crate::error::CliError;
 use crate::input;
 
-/// Keys that open the backup: from `key_file`, else typed at the terminal, else from standard input. A file or standard input has
-/// a key, a passphrase, or a share on each line.
+/// Reads the keys from `key_file`, the terminal or standard input, in that order. A file or standard input has one key,
+/// passphrase or share per line.
 ///
 /// # Errors
-/// Nothing was given, or it opens no seal of the backup.
+/// No key was given, or the keys match no seal of the backup.
 pub(crate) fn ask(manifest: &Manifest, key_file: Option<&Path>) -> Result<Vec<SecretBytes>, CliError> {
     let missing = || {
         CliError::Usage(format!(
-            "no key is at hand: this backup needs {}\n\
-             name a file with -key-file=FILE; shares or a passphrase can also come on standard input, one a line",
+            "no key is available: this backup needs {}\n\
+             name a file with -key-file=FILE; shares or a passphrase can also be read from standard input, one per line",
             manifest.opened_by()
         ))
     };

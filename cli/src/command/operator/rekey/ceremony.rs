@@ -1,4 +1,4 @@
-//! The client's side of a change of seals: begin, enter the present keys, show the new shares, enter those again.
+//! The client side of a seal change: start it, submit the current keys, show the new shares and verify them.
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
@@ -21,7 +21,7 @@ use crate::output::Format;
 const INIT: &str = "sys/rekey/init";
 const UPDATE: &str = "sys/rekey/update";
 const VERIFY: &str = "sys/rekey/verify";
-/// What a verification asks for.
+/// The name of a key in verification prompts.
 const NEW_SHARE: &str = "new share";
 
 type Keys = Vec<Zeroizing<String>>;
@@ -50,10 +50,10 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
         .and_then(|keys| send(session, client, UPDATE, begun.nonce.as_deref(), &keys))
         .and_then(|answer| match decode::<RekeyStatus>(&answer).complete {
             true => Ok(answer),
-            false => Err(CliError::Usage(format!("too few keys: {required} are needed ({what}), one a line"))),
+            false => Err(CliError::Usage(format!("too few keys: {required} are needed ({what}), one per line"))),
         });
     let answer = authorised.inspect_err(|_| {
-        // Somebody else may have begun another rekey meanwhile.
+        // Another client may have started a different rekey in the meantime.
         if status(client, false).is_ok_and(|now| decode::<RekeyStatus>(&now).nonce == begun.nonce) {
             client.send(Method::Delete, INIT, &[], None).ok();
         }
@@ -68,7 +68,7 @@ pub(crate) fn begin(session: &mut Session, client: &Client, mut request: Value, 
     report(session, client, &begun, &answer)
 }
 
-/// Gives keys to the rekey in progress: present ones, or with `-verify` new shares.
+/// Submits keys to the rekey in progress: current keys, or new shares with `-verify`.
 pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rekey) -> Result<(), CliError> {
     let running: RekeyStatus = decode(&status(client, false)?);
     if running.started != Some(true) {
@@ -81,7 +81,7 @@ pub(super) fn contribute(session: &mut Session, client: &Client, arguments: &Rek
     let (path, what) =
         if arguments.verify { (VERIFY, NEW_SHARE.into()) } else { (UPDATE, cell_of(&running.keyward_key)) };
     if input::is_attended() {
-        session.output.hint(&format!("This key agrees to: {}", cell_of(&running.keyward_change)));
+        session.output.hint(&format!("This key authorises: {}", cell_of(&running.keyward_change)));
     }
     let keys = match arguments.key.as_deref() {
         None | Some("-") => read_keys(session, client, &what, 1, &arguments.proof)?,
@@ -106,7 +106,7 @@ pub(super) fn status(client: &Client, verification: bool) -> Result<Value, CliEr
     Ok(client.get(if verification { VERIFY } else { INIT }, &[])?.map_or(Value::Null, |answer| answer.body))
 }
 
-/// Prints what [`status`] gave.
+/// Prints the result of [`status`].
 pub(super) fn show(session: &mut Session, body: &Value) -> Result<(), CliError> {
     let status: RekeyStatus = decode(body);
     let shares = match status.shares {
@@ -148,7 +148,7 @@ fn read_keys(session: &Session, client: &Client, what: &str, count: u64, proof: 
     Ok(keys)
 }
 
-/// Sends keys until the phase is complete; gives the last answer.
+/// Sends keys until the phase is complete. Returns the last response.
 fn send(
     session: &mut Session,
     client: &Client,
@@ -175,7 +175,7 @@ fn send(
     Ok(answer)
 }
 
-/// Prints the answer to a key: progress, new shares, or that the change is made.
+/// Prints the response to a key: the progress, the new shares or a confirmation.
 fn report(session: &mut Session, client: &Client, rekey: &RekeyStatus, answer: &Value) -> Result<(), CliError> {
     let result: RekeyStatus = decode(answer);
     if !result.complete {

@@ -12,7 +12,7 @@ use crate::command::operator::cells::cell_of;
 use crate::command::operator::split_data;
 use crate::error::CliError;
 
-/// Sends the backup, and shows what became of each secret.
+/// Uploads the backup and shows the result for each secret.
 pub(super) fn run(
     session: &mut Session,
     arguments: &Restore,

@@ -1,4 +1,4 @@
-//! Vault's server configuration as one of ours.
+//! Translates Vault's server configuration into Keyward's.
 //!
 //! A setting without a counterpart is a warning. One that protects data or connections is an error if it cannot be honoured.
 
@@ -23,7 +23,7 @@ use crate::error::CliError;
 pub(super) struct Settings(Vec<Setting>);
 
 impl Settings {
-    /// Reads files, and the `.hcl` and `.json` files of folders in the order of their names.
+    /// Reads files, and the `.hcl` and `.json` files of directories in name order.
     pub(super) fn read(paths: &[PathBuf]) -> Result<Self, CliError> {
         let mut all: Vec<Setting> = Vec::new();
         for path in paths {
@@ -42,7 +42,7 @@ impl Settings {
         Ok(Self(all))
     }
 
-    /// Uses a setting. If several files have it, the last one counts.
+    /// Removes and returns a setting. If several files have it, the last one wins.
     pub(super) fn take(&mut self, name: &str) -> Option<String> {
         let last = self.0.extract_if(.., |setting| setting.name == name).last();
         last.map(|setting| setting.value).filter(|value| !value.is_empty())
@@ -63,7 +63,7 @@ impl Settings {
         self.0.iter().filter_map(label).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Makes the configuration. `in_memory` gives the data folder for `storage "inmem"`.
+    /// Builds the configuration. `in_memory` provides the data directory for `storage "inmem"`.
     pub(super) fn translate(
         &mut self,
         environment: &Environment,
@@ -95,7 +95,7 @@ impl Settings {
         Ok(config)
     }
 
-    /// The data folder; `None` for memory.
+    /// The data directory; `None` for in-memory storage.
     fn storage(&mut self) -> Result<Option<PathBuf>, CliError> {
         let labels = self.labels("storage");
         let [kind] = labels.as_slice() else { return refuse("the configuration needs exactly one `storage` block") };
@@ -112,7 +112,7 @@ impl Settings {
         if ["vault.db", "core/_keyring"].iter().any(|name| path.join(name).exists()) {
             return refuse(&format!(
                 "{} holds data of Vault or OpenBao, which Keyward cannot open; nothing was changed\n\
-                 name an empty folder, and move the secrets with `keyward migrate`",
+                 name an empty directory, and move the secrets with `keyward migrate`",
                 path.display()
             ));
         }
@@ -166,7 +166,7 @@ impl Settings {
                 "disable_mlock" => return None,
                 "default_lease_ttl" | "max_lease_ttl" => match duration::parse(&value) {
                     Ok(nanos) if nanos / 1_000_000_000 == SYSTEM_LEASE_S => return None,
-                    _ => ": it is 768h; set it for each log-in method with `auth tune`",
+                    _ => ": it is 768h; set it for each auth method with `auth tune`",
                 },
                 name if name.starts_with("storage.raft.retry_join") => ": nodes join with `keyward server -join`",
                 _ => "",
