@@ -62,7 +62,7 @@ pub struct MigrationPlan {
     /// The estimated number of deleted versions.
     #[serde(deserialize_with = "lenient")]
     pub deleted_versions: Option<u64>,
-    /// Descriptions of data that cannot be migrated.
+    /// The first paths that are not valid in Keyward.
     #[serde(deserialize_with = "lenient")]
     pub stay_behind: Vec<String>,
     /// The permissions that Keyward lacks in the store.

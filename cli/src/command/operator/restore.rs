@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::backup::{self, SNAPSHOT, keys};
 use super::destination::Settings;
 use crate::command::Session;
+use crate::command::operator::cells::cell_of;
 use crate::error::CliError;
 use crate::output::Format;
 
