@@ -1,5 +1,6 @@
-//! Thresholds, and states that take days to reach. `tests/tests/doctor.rs` has real clusters.
+//! Tests of thresholds and of states that take days to reach. The integration tests cover real clusters.
 
+use keyward_api::decode;
 use serde_json::{Value, json};
 
 use super::report::{Check, Report, Status};
@@ -12,11 +13,11 @@ fn verdict(survey: &Survey, check: Check) -> Status {
 }
 
 fn with_node(node: Node) -> Survey {
-    Survey { nodes: vec![Node { seal: json!({"sealed": false}), ..node }], ..Survey::default() }
+    Survey { nodes: vec![Node { seal: decode(&json!({"sealed": false})), ..node }], ..Survey::default() }
 }
 
 fn with_gauges(gauges: &Value) -> Survey {
-    with_node(Node { metrics: json!({"Gauges": gauges}), ..Node::default() })
+    with_node(Node { metrics: decode(&json!({"Gauges": gauges})), ..Node::default() })
 }
 
 #[test]
@@ -33,7 +34,7 @@ fn clocks_and_certificates() {
 }
 
 #[test]
-fn free_space_is_judged_by_the_size_of_the_disk() {
+fn free_space_thresholds_depend_on_disk_size() {
     for (free_mib, size_gib, status) in [
         (191_u64, 2_u64, Status::Fail),
         (900, 2, Status::Warn),
@@ -63,8 +64,8 @@ fn backups_and_rehearsals_age() {
         (json!({"last_rehearsal": {"age_s": 6 * week, "ok": true}}), Check::Rehearsal, Status::Warn),
         (json!({"last_rehearsal": {"age_s": 1, "ok": false}}), Check::Rehearsal, Status::Fail),
     ] {
-        let survey = Survey { backups, ..Survey::default() };
-        assert_eq!(verdict(&survey, check), status, "{}", survey.backups);
+        let survey = Survey { backups: decode(&backups), ..Survey::default() };
+        assert_eq!(verdict(&survey, check), status, "{backups}");
     }
 }
 
@@ -72,12 +73,12 @@ fn backups_and_rehearsals_age() {
 fn a_member_far_behind_is_a_warning() {
     for (lag, status) in [(10_000, Status::Ok), (10_001, Status::Warn)] {
         let cluster = json!({"leader": "1", "members": [{"role": "voter", "candidacy": "willing", "lag": lag}]});
-        assert_eq!(verdict(&Survey { cluster, ..Survey::default() }, Check::Lag), status);
+        assert_eq!(verdict(&Survey { cluster: decode(&cluster), ..Survey::default() }, Check::Lag), status);
     }
 }
 
 #[test]
-fn the_token_goes_to_other_machines_over_tls_only() {
+fn token_is_sent_to_other_machines_only_over_tls() {
     for (entry, member, follows) in [
         ("https://a.example", "https://b.example", true),
         ("https://a.example", "http://b.example", false),
