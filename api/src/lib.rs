@@ -5,9 +5,11 @@
 //! `#[serde(default)]` on the struct and `#[serde(deserialize_with = "lenient")]` on each field. Use `Option` where absence
 //! matters, and [`Hidden`] or [`SecretData`] for secrets. The messages of [`import`] are Keyward's own, and strict.
 
+pub mod audit;
 pub mod auth;
 pub mod backup;
 pub mod bulk;
+pub mod cluster;
 pub mod envelope;
 pub mod error;
 pub mod events;
@@ -15,9 +17,11 @@ pub mod grants;
 pub mod help;
 pub mod import;
 pub mod kv;
+pub mod migration;
 pub mod mounts;
 pub mod policies;
 pub mod renewal;
+pub mod seals;
 pub mod status;
 pub mod token;
 pub mod transit;

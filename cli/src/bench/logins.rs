@@ -1,27 +1,29 @@
-//! Log-ins to measure: a mount of the run's own, its roles, and credentials for them.
+//! Setup for the login workloads: a temporary mount, roles and credentials.
 
 use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use keyward_model::SystemClock;
-use keyward_model::{Clock as _, Secret};
-use keyward_sdk::Client;
+use keyward_api::Envelope;
+use keyward_api::auth::NewSecretId;
+use keyward_model::{Clock as _, Secret, SystemClock};
+use keyward_sdk::{Client, Response};
 use rcgen::{KeyPair, SigningKey as _};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::error::CliError;
 
-/// Different JWTs of each subject.
+/// Distinct JWTs per subject.
 const JWTS_OF_A_CALLER: usize = 16;
-/// Seconds that credentials and tokens live.
+/// The TTL of credentials and tokens in seconds.
 const TTL_S: i64 = 24 * 3600;
 /// The name of the role, and the audience of JWTs.
 const NAME: &str = "keyward-bench";
-/// Never asked: the mount has the key.
+/// Never contacted: the key is configured on the mount.
 const ISSUER: &str = "https://keyward-bench.invalid";
 
-/// A log-in method.
+/// An auth method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Method {
     AppRole,
@@ -30,15 +32,15 @@ pub(crate) enum Method {
     Kubernetes,
 }
 
-/// A mount that takes log-ins.
+/// A temporary auth mount.
 pub(crate) struct Mount<'a> {
     client: &'a Client,
     method: Method,
     /// Below `auth/`.
     pub(crate) path: String,
-    /// Bodies of log-in requests. Neighbours are of different callers.
+    /// Login request bodies. Adjacent entries belong to different callers.
     pub(crate) credentials: Vec<Secret<String>>,
-    /// Those that the log-ins made.
+    /// The entities created by the logins.
     entities: BTreeSet<String>,
 }
 
@@ -57,7 +59,7 @@ impl<'a> Mount<'a> {
         Ok(Self { client, method, path, credentials: Vec::new(), entities: BTreeSet::new() })
     }
 
-    /// Makes roles and credentials for so many callers, and logs each in once, which makes its entity.
+    /// Creates roles and credentials, and logs each caller in once to create its entity.
     ///
     /// # Errors
     /// The server refuses.
@@ -68,14 +70,14 @@ impl<'a> Mount<'a> {
             Method::Jwt | Method::Kubernetes => self.jwts(callers, role),
         }?;
         for body in bodies.iter().take(callers) {
-            let answer = self.post("login", body)?;
-            self.entities.extend(answer["auth"]["entity_id"].as_str().filter(|id| !id.is_empty()).map(str::to_owned));
+            let auth = self.post("login", body)?.decode::<Envelope<()>>().auth;
+            self.entities.extend(auth.and_then(|auth| auth.entity_id).filter(|id| !id.is_empty()));
         }
         self.credentials = bodies.iter().map(|body| Secret::new(body.to_string())).collect();
         Ok(())
     }
 
-    /// Disables the method, which ends its tokens, and removes the entities.
+    /// Disables the method, which revokes its tokens, and removes the entities.
     ///
     /// # Errors
     /// The server refuses.
@@ -87,8 +89,8 @@ impl<'a> Mount<'a> {
         Ok(())
     }
 
-    fn post(&self, path: &str, body: &Value) -> Result<Value, CliError> {
-        Ok(self.client.post(&format!("auth/{}/{path}", self.path), body)?.body)
+    fn post(&self, path: &str, body: &Value) -> Result<Response, CliError> {
+        Ok(self.client.post(&format!("auth/{}/{path}", self.path), body)?)
     }
 
     /// A role for one caller, and its credentials.
@@ -98,7 +100,7 @@ impl<'a> Mount<'a> {
         role["secret_id_ttl"] = json!(TTL_S);
         self.post(&format!("role/{name}"), &role)?;
         let made = self.post(&format!("role/{name}/secret-id"), &json!({}))?;
-        Ok(json!({"role_id": role["role_id"], "secret_id": made["data"]["secret_id"]}))
+        Ok(json!({"role_id": role["role_id"], "secret_id": made.data::<NewSecretId>().and_then(|made| made.secret_id)}))
     }
 
     /// One role for all callers, and their tokens: RS256 with 2048 bits, as Kubernetes and GitHub sign.
@@ -134,7 +136,7 @@ impl<'a> Mount<'a> {
         });
         self.post("config", &config)?;
         let stored = self.client.get(&format!("auth/{}/config", self.path), &[])?;
-        if stored.is_some_and(|stored| stored.body["data"]["local_validation"] == true) {
+        if stored.and_then(|stored| stored.data::<KubernetesConfig>()).is_some_and(|stored| stored.local_validation) {
             return Ok(());
         }
         Err(CliError::Usage(
@@ -161,4 +163,10 @@ fn claims(caller: usize, number: usize, now_s: i64) -> String {
 
 fn uuid(number: usize) -> String {
     format!("00000000-0000-4000-8000-{number:012x}")
+}
+
+/// The `data` of `GET auth/<mount>/config` for the Kubernetes auth method.
+#[derive(Deserialize)]
+struct KubernetesConfig {
+    local_validation: bool,
 }

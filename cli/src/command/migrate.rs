@@ -1,78 +1,83 @@
-//! `migrate`: the secrets of a mount that stand in another store come to stand here. The server does it; this command shows how far
-//! it is, and may be stopped and begun again. `migrate open` takes a whole Vault from its snapshot instead.
+//! `migrate`: moves the secrets of a mount from an external store into Keyward.
+//!
+//! The server does the work; this command shows progress and can be interrupted and rerun. `migrate open` imports a
+//! whole Vault snapshot instead.
 
 mod open;
 
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use keyward_api::migration::{MigrationPlan, MigrationStatus};
 use keyward_sdk::Client;
 use keyward_sdk::time::pause;
 use serde_json::{Value, json};
 
+use super::operator::{read_data, split_data};
 use super::{Session, trim};
+use crate::command::operator::cells::{cell_of, number};
 use crate::error::CliError;
 use crate::input;
-use crate::output::{cell, duration};
+use crate::output::duration;
 
-/// How often the server is asked how far it is.
+/// The polling interval for progress.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// Exit code where secrets were found that are not as they should be.
+/// Exit code for differences or conflicts.
 const DIFFERENT: u8 = 1;
 
 /// The steps of a migration, in their order.
 #[derive(Subcommand, Debug)]
 #[command(
-    after_help = "From a snapshot of Vault or OpenBao:\n  keyward migrate open vault.snap\n\nFor a mount in front of a running store, the server does the work: stop this command and it goes on; run it again to see how far it is.\n  keyward migrate plan legacy\n  keyward migrate copy legacy\n  keyward migrate verify legacy\n  keyward migrate switch legacy"
+    after_help = "From a snapshot of Vault or OpenBao:\n  keyward migrate open vault.snap\n\nFor a mount backed by a running store, the server does the work. It continues if you stop this command; run it again to see the progress.\n  keyward migrate plan legacy\n  keyward migrate copy legacy\n  keyward migrate verify legacy\n  keyward migrate switch legacy"
 )]
 pub(crate) enum Command {
-    /// Take over secrets, policies, tokens and log-ins from a snapshot of Vault or OpenBao
+    /// Import secrets, policies, tokens and auth methods from a Vault or OpenBao snapshot
     Open(Box<open::Open>),
-    /// Show what there is to take over, and what stands in the way; changes nothing
+    /// Show what would be migrated and what prevents it; changes nothing
     Plan(Mount),
-    /// Copy all secrets, or what changed since the last time; the mount goes on answering from its store
+    /// Copy all secrets, or the changes since the last copy; the external store still serves the mount
     Copy(Mount),
-    /// Compare every value here with the store's
+    /// Compare every copied value with the external store
     Verify(Mount),
-    /// Copy what is left and answer from here
+    /// Copy the remaining changes and serve the mount from Keyward
     Switch(Switch),
-    /// Remove what was copied
+    /// Remove the copied secrets
     Cancel(Mount),
-    /// Give up the way back: Keyward forgets how to reach the store
+    /// Make the migration permanent and delete the connection settings of the external store
     Finish(Finish),
 }
 
-/// Which mount.
+/// Arguments of the steps that take only a mount.
 #[derive(Args, Debug)]
 pub(crate) struct Mount {
-    /// The mount whose secrets stand in another store
+    /// The mount that is backed by an external store
     mount: String,
 }
 
-/// Which mount, and which way.
+/// Arguments of `migrate switch`.
 #[derive(Args, Debug)]
 pub(crate) struct Switch {
-    /// Write what changed here to the store, and answer from there again
+    /// Write local changes back to the external store and serve the mount from there again
     #[arg(long)]
     back: bool,
     /// The mount
     mount: String,
 }
 
-/// Which mount is not to go back.
+/// Arguments of `migrate finish`.
 #[derive(Args, Debug)]
 pub(crate) struct Finish {
-    /// Do not ask first; without a terminal nobody is asked
+    /// Skip the confirmation; there is none without a terminal
     #[arg(long)]
     yes: bool,
     /// The mount
     mount: String,
 }
 
-/// Runs one of them.
+/// Runs a step.
 ///
 /// # Errors
-/// Refused; secrets are not as they should be.
+/// A request fails, or the step finds differences or conflicts.
 pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliError> {
     let client = session.client()?.plain();
     let (step, mount) = match command {
@@ -86,10 +91,10 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
         Command::Finish(Finish { yes, mount }) => {
             if !yes && !session.global.only_shows() && input::is_attended() {
                 let mount = trim(mount);
-                let question = format!("{mount}/ cannot go back to its store after this. To go on, type `{mount}`");
+                let question = format!("{mount}/ cannot go back to its store after this. To continue, type `{mount}`");
                 if !input::agreed(&question, mount)? {
                     return Err(CliError::Usage(format!(
-                        "nothing was changed: `{mount}` was not typed; --yes goes on without asking"
+                        "nothing was changed: `{mount}` was not typed; --yes skips the confirmation"
                     )));
                 }
             }
@@ -98,67 +103,68 @@ pub(crate) fn run(session: &mut Session, command: &Command) -> Result<(), CliErr
     };
     let mount = trim(mount);
     client.post(&path(mount), &json!({ "step": step }))?;
-    let state = follow(session, &client, mount)?;
-    conclude(session, step, mount, &state)
+    let (state, document) = follow(session, &client, mount)?;
+    conclude(session, step, mount, &state, &document)
 }
 
 fn path(mount: &str) -> String {
     format!("sys/mounts/{mount}/migration")
 }
 
-/// Shows how far the server is, until it is done.
-fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<Value, CliError> {
-    let (began, mut trouble) = (Instant::now(), Value::Null);
+/// Shows progress until the step ends. Returns the final status, both decoded and as sent.
+fn follow(session: &mut Session, client: &Client, mount: &str) -> Result<(MigrationStatus, Value), CliError> {
+    let (began, mut trouble) = (Instant::now(), None);
     loop {
-        let found = client.get(&path(mount), &[])?;
-        let state = found.map_or(Value::Null, |answer| answer.body["data"].clone());
-        let doing = match state["state"].as_str().unwrap_or_default() {
+        let (state, document) = read_data::<MigrationStatus>(client, &path(mount))?.unwrap_or_default();
+        let doing = match state.state.as_deref().unwrap_or_default() {
             "copying" => "copied",
             "verifying" => "compared",
-            "switching" => "looked at",
+            "switching" => "checked",
             "returning" | "cancelling" | "finishing" => "",
             _ => {
                 session.output.progress("");
-                return Ok(state);
+                return Ok((state, document));
             }
         };
-        if state["trouble"] != trouble {
-            trouble = state["trouble"].clone();
-            if let Some(why) = trouble.as_str() {
+        if state.trouble != trouble {
+            trouble.clone_from(&state.trouble);
+            if let Some(why) = &trouble {
                 session.output.progress("");
-                session.output.hint(&format!("it waits, and tries again every second: {why}"));
+                session.output.hint(&format!("retrying every second: {why}"));
             }
         }
         let took = duration(began.elapsed().as_secs());
         session.output.progress(&match doing {
-            "" => format!("at work for {took}"),
-            doing => format!("{doing} {} secrets, {} versions, in {took}", state["secrets"], state["versions"]),
+            "" => format!("running for {took}"),
+            doing => {
+                format!("{doing} {} secrets, {} versions, in {took}", number(state.secrets), number(state.versions))
+            }
         });
         pause(LOOK_AGAIN_AFTER);
     }
 }
 
-/// Says what came of it, and what comes next.
-fn conclude(session: &mut Session, step: &str, mount: &str, state: &Value) -> Result<(), CliError> {
-    let notes: Vec<_> = state["notes"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|note| vec![cell(&note["path"]), cell(&note["what"])])
-        .collect();
-    let count = |name: &str| state[name].as_u64().unwrap_or_default();
-    let (secrets, versions, more) = (count("secrets"), count("versions"), count("notes_in_all"));
+/// Prints the result and the next step.
+fn conclude(
+    session: &mut Session,
+    step: &str,
+    mount: &str,
+    state: &MigrationStatus,
+    document: &Value,
+) -> Result<(), CliError> {
+    let notes: Vec<_> = state.notes.iter().map(|note| vec![cell_of(&note.path), cell_of(&note.what)]).collect();
+    let [secrets, versions, more] = [state.secrets, state.versions, state.notes_in_all].map(Option::unwrap_or_default);
     if !notes.is_empty() {
-        session.output.rows(&state["notes"], &["Secret", "What"], &notes)?;
+        session.output.rows(&document["notes"], &["Secret", "What"], &notes)?;
         if more > notes.len() as u64 {
             session.output.hint(&format!("and {} more", more - notes.len() as u64));
         }
     }
-    let is = |wanted: &str| state["state"] == wanted;
+    let is = |wanted: &str| state.state.as_deref() == Some(wanted);
     let text = match step {
         "copy" if is("copied") => format!(
             "{mount}/ is copied; secrets: {secrets}, versions: {versions}, secrets new or changed: {}\nnext: keyward migrate verify {mount}",
-            count("copied")
+            state.copied.unwrap_or_default()
         ),
         "verify" if is("verified") && more == 0 => format!(
             "the copy of {mount}/ equals the store; secrets compared: {secrets}\nnext: keyward migrate switch {mount}"
@@ -170,26 +176,30 @@ fn conclude(session: &mut Session, step: &str, mount: &str, state: &Value) -> Re
             return Err(CliError::Quiet(DIFFERENT));
         }
         "switch" if is("switched") => format!(
-            "{mount}/ answers from here now; secrets: {secrets}\nnext: keyward migrate finish {mount}, once it need not go back; until then: keyward migrate switch -back {mount}"
+            "{mount}/ is now served by Keyward; secrets: {secrets}\nnext: keyward migrate finish {mount}, to make it permanent; to revert: keyward migrate switch -back {mount}"
         ),
         "back" if is("copied") => {
             format!(
-                "{mount}/ answers from its store again\nnext: keyward migrate switch {mount}, or keyward migrate cancel {mount}"
+                "{mount}/ is served from its store again\nnext: keyward migrate switch {mount}, or keyward migrate cancel {mount}"
             )
         }
         "back" if is("switched") => {
             session.output.hint(&format!(
-                "nothing was changed; secrets in the way: {more}\nnext: resolve each conflict, then keyward migrate switch -back {mount}"
+                "nothing was changed; conflicting secrets: {more}\nnext: resolve each conflict, then keyward migrate switch -back {mount}"
             ));
             return Err(CliError::Quiet(DIFFERENT));
         }
-        "cancel" if is("none") => format!("removed what was copied of {mount}/; it answers from its store as before"),
+        "cancel" if is("none") => format!("removed what was copied of {mount}/; it is served from its store as before"),
         "finish" if is("none") => {
-            format!("{mount}/ stays here; Keyward has forgotten how to reach the store, which can be shut down")
+            format!(
+                "{mount}/ stays here; Keyward has deleted the connection settings of the store, which can be shut down"
+            )
         }
         _ => {
-            let state = cell(&state["state"]);
-            return Err(CliError::Unexpected(format!("somebody else began another step: {mount}/ is `{state}` now")));
+            let state = cell_of(&state.state);
+            return Err(CliError::Unexpected(format!(
+                "another client started a different step: {mount}/ is `{state}` now"
+            )));
         }
     };
     session.output.say(&text)
@@ -204,17 +214,15 @@ fn size(bytes: u64) -> String {
 }
 
 fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliError> {
-    let plan = client.post(&path(mount), &json!({ "step": "plan" }))?.body["data"].clone();
-    let texts = |name: &str| -> Vec<String> { plan[name].as_array().into_iter().flatten().map(cell).collect() };
-    let more = if plan["complete"] == json!(true) { "" } else { "more than " };
-    let (stay, lacking) = (texts("stay_behind"), texts("lacking"));
+    let (plan, document) = split_data::<MigrationPlan>(client.post(&path(mount), &json!({ "step": "plan" }))?);
+    let more = if plan.complete { "" } else { "more than " };
+    let [stay, lacking] = [&plan.stay_behind, &plan.lacking].map(|list| list.iter().map(cell_of).collect::<Vec<_>>());
     let mut facts = vec![
-        ("Secrets", format!("{more}{}", plan["secrets"])),
-        ("Versions", format!("about {}", plan["versions"])),
-        ("Size", format!("about {}", size(plan["bytes"].as_u64().unwrap_or_default()))),
+        ("Secrets", format!("{more}{}", number(plan.secrets))),
+        ("Versions", format!("about {}", number(plan.versions))),
+        ("Size", format!("about {}", size(plan.bytes.unwrap_or_default()))),
     ];
-    if plan["deleted_versions"].as_u64().is_some_and(|count| count > 0) {
-        let count = &plan["deleted_versions"];
+    if let Some(count @ 1..) = plan.deleted_versions {
         facts.push((
             "Stay behind",
             format!("values of deleted versions, about {count}, unless they are undeleted first"),
@@ -226,11 +234,11 @@ fn plan(session: &mut Session, client: &Client, mount: &str) -> Result<(), CliEr
     if !lacking.is_empty() {
         facts.push(("Keyward lacks", lacking.join(", ")));
     }
-    session.output.facts(&plan, &facts)?;
+    session.output.facts(&document, &facts)?;
     let next = if lacking.is_empty() {
         format!("next: keyward migrate copy {mount}")
     } else {
-        format!("next: permit that to Keyward in the store, then keyward migrate plan {mount}")
+        format!("next: grant Keyward these permissions in the store, then keyward migrate plan {mount}")
     };
     session.output.hint(&next);
     Ok(())

@@ -1,4 +1,4 @@
-//! Rules and decisions on the command line: what is shown before anything changes, and what keeps a change from being made.
+//! The `authz` commands: the preview shown before a change, and the checks that block one.
 
 use std::fs;
 
@@ -24,38 +24,38 @@ fn server(found: Value) -> Responder {
 }
 
 #[test]
-fn a_change_is_shown_and_made_only_if_somebody_wants_it() {
+fn policy_change_is_previewed_and_needs_confirmation() {
     let write = ["authz", "policy", "write", "pay", "-"];
     let text = "\u{feff}permit (\r\n  principal, action, resource);\r\n";
     let server = server(found(false));
     let run = server.run(&write, text).expect(1);
     assert!(run.out.contains("policy:ci     gains    read     secret/a    rule `x#0`"), "{}", run.out);
     assert!(run.out.contains("entity:web    loses"), "{}", run.out);
-    assert!(run.err.contains("`team` is read as `group`") && run.err.contains("-yes does it"), "{}", run.err);
-    assert_eq!(server.count("POST"), 1, "nothing but the check");
+    assert!(run.err.contains("`team` is read as `group`") && run.err.contains("pass -yes"), "{}", run.err);
+    assert_eq!(server.count("POST"), 1, "only the validation request is sent");
 
     let run = server.run(&[&write[..], &["-yes"]].concat(), text).expect(0);
     assert!(run.out.ends_with("version pv_5 is in force\n"), "{}", run.out);
     let changes = json!([{"name": "pay", "text": "permit (\n  principal, action, resource);\n"}]);
     assert_eq!(server.body(DRAFTS), json!({"changes": changes, "base_version": "pv_4"}));
     let run = server.run(&[&write[..], &["-draft"]].concat(), text).expect(0);
-    assert!(run.out.ends_with("kept as the draft pd_1; nothing was changed\n"), "{}", run.out);
+    assert!(run.out.ends_with("saved as draft pd_1; nothing was changed\n"), "{}", run.out);
     assert_eq!(server.count("POST /v1/policies/drafts/pd_1/activate"), 1);
 }
 
 #[test]
-fn who_would_lose_rights_of_ones_own_needs_force() {
+fn losing_own_permissions_requires_force() {
     let server = server(found(true));
     let write = ["authz", "policy", "write", "pay", "-"];
     let run = server.run(&[&write[..], &["-yes"]].concat(), "x").expect(1);
-    assert!(run.err.contains("your own token loses rights") && run.err.contains("-force"), "{}", run.err);
+    assert!(run.err.contains("your own token would lose permissions") && run.err.contains("-force"), "{}", run.err);
     assert_eq!(server.count(DRAFTS), 0);
     server.run(&[&write[..], &["-force"]].concat(), "x").expect(0);
     assert_eq!(server.body("POST /v1/policies/drafts/pd_1/activate"), json!({"force": true}));
 }
 
 #[test]
-fn an_error_has_its_file_line_and_column() {
+fn policy_error_reports_file_line_and_column() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("Pay.cedar"), "permit (\n").unwrap();
     let error = json!({"name": "pay", "line": 2, "column": 1, "text": "unexpected end"});
@@ -70,12 +70,12 @@ fn an_error_has_its_file_line_and_column() {
 }
 
 #[test]
-fn a_change_that_comes_too_late_leaves_nothing_behind() {
+fn version_conflict_withdraws_the_draft() {
     let conflict =
         json!({"type": "urn:keyward:error:POLICY_VERSION_CONFLICT", "title": "x", "code": "POLICY_VERSION_CONFLICT"});
     let server = server(found(false)).on("POST /v1/policies/drafts/pd_1/activate", 409, conflict);
     let run = server.run(&["authz", "policy", "delete", "-yes", "pay"], "").expect(2);
-    assert!(run.err.contains("somebody else changed the rules in between"), "{}", run.err);
+    assert!(run.err.contains("the rules were changed concurrently"), "{}", run.err);
     assert_eq!(server.count("POST /v1/policies/drafts/pd_1/withdraw"), 1);
     assert_eq!(server.body(VALIDATE), json!({"changes": [{"name": "pay", "remove": true}]}));
 }

@@ -142,7 +142,7 @@ async fn reports_expired_configured_token() {
     let server = Server::start(|_, _| Action::Respond(403, DEAD.to_owned())).await;
     let (store, _) = store_at(server.address(), Login::Token(Secret::new("t".to_owned())));
     for _ in 0..2 {
-        assert_eq!(read(&store).await, Err(Fault::Forbidden("the token has ended, or the store does not know it")));
+        assert_eq!(read(&store).await, Err(Fault::Forbidden("the token has expired or is unknown to the store")));
     }
     assert_eq!(asked(&server), ["auth/token/lookup-self"]);
 }

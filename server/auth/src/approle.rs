@@ -19,16 +19,10 @@ mod login;
 
 mod import;
 
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Guard, Told};
+use keyward_core::pipeline::login::{Holders, is_name};
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
-
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::endpoint::Guard;
-use keyward_core::pipeline::endpoint::Told;
-use keyward_core::pipeline::login::Holders;
-use keyward_core::pipeline::login::is_name;
 
 /// The AppRole auth method.
 pub static ENGINE: Engine = Engine {
@@ -154,4 +148,3 @@ const WRITES: Endpoint = Endpoint {
 fn role_in(path: &str) -> Option<&str> {
     path.strip_prefix("role/")?.split('/').next()
 }
-

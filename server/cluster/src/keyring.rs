@@ -1,21 +1,14 @@
 //! The keyring: its status, and rotation (`sys/key-status`, `sys/rotate`).
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::runtime::keyring::{INTERVAL_MIN_S, OPERATIONS_MAX, OPERATIONS_MIN, Rotated, Settings};
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 use keyward_wire::duration;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
-
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::Told;
-use keyward_core::runtime::keyring::INTERVAL_MIN_S;
-use keyward_core::runtime::keyring::OPERATIONS_MAX;
-use keyward_core::runtime::keyring::OPERATIONS_MIN;
-use keyward_core::runtime::keyring::Rotated;
-use keyward_core::runtime::keyring::Settings;
-use keyward_core::error::Refusal;
 
 /// Parameters of the rotation configuration.
 const SETTINGS: [Field; 3] = [Field::bool("enabled"), Field::duration("interval"), Field::int64("max_operations")];

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_crypto::{CryptoError, RootKey};
 use keyward_model::{Entropy, Id, Secret};
+use keyward_node::config::LEAF_S;
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -20,7 +21,6 @@ use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::names;
-use keyward_node::config::LEAF_S;
 use crate::rows::AuthorityRow;
 
 /// Validity of the authority's certificate.

@@ -3,12 +3,12 @@
 //! `cluster/` in the data directory holds `node.pem` (certificate and private key, replaced together) and `ca.pem` (the
 //! trusted authorities: one, except during a rotation). Each new certificate has a new key.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use keyward_model::{Id, Secret};
+use keyward_node::files;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
@@ -17,7 +17,6 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::{authority, names};
-use keyward_node::files;
 
 /// A key pair and its certificate signing request.
 pub struct Applicant {
@@ -124,8 +123,8 @@ impl Held {
         ca: CertificateDer<'static>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, CertificateError> {
-        let facts =
-            Facts::of(&leaf).ok_or_else(|| CertificateError::Content("the certificate is not a node certificate".into()))?;
+        let facts = Facts::of(&leaf)
+            .ok_or_else(|| CertificateError::Content("the certificate is not a node certificate".into()))?;
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let certified = CertifiedKey::from_der(vec![leaf, ca.clone()], key, &provider).map_err(content)?;
         Ok(Self { certified: Arc::new(certified), facts, issuer: ca })
@@ -248,10 +247,10 @@ const CA: &str = "ca.pem";
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use keyward_node::config::LEAF_S;
-    use crate::authority::Authority;
-    use crate::authority::Subject;
+
+    use super::*;
+    use crate::authority::{Authority, Subject};
 
     const NOW: i64 = 1_800_000_000;
     const SUBJECT: Subject = Subject { cluster: Id([1; 16]), node: Id([2; 16]), number: 7, incarnation: 1 };

@@ -3,45 +3,29 @@
 //! The node stores its identity and request first, so that after a crash or a lost response it retries as the same
 //! node. A rejected node leaves no files behind.
 
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use keyward_model::{Clock, Entropy, Secret, SecretBytes};
+use keyward_node::config::{Config, Tls};
+use keyward_node::files::write_private;
+use keyward_node::identity::{Drafted, IdentityError};
+use keyward_node::{build, files, identity};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{authority, tls, waiting};
-use keyward_node::build;
-use keyward_node::config::Config;
-use keyward_node::config::Tls;
-use keyward_node::files;
-use keyward_node::files::write_private;
-use keyward_node::identity;
-use keyward_node::identity::Drafted;
-use keyward_node::identity::IdentityError;
-use crate::certificate;
 use crate::certificate::CertificateError;
 use crate::dialer::DIAL_TIMEOUT;
-use crate::node;
 use crate::node::ClusterError;
-use crate::pending;
-use crate::pending::Pending;
-use crate::pending::SealKey;
-use crate::token::EXPORTER;
-use crate::token::JoinToken;
-use crate::token::TokenError;
-use crate::wire;
-use crate::wire::Answer;
-use crate::wire::Join;
-use crate::wire::Place;
-use crate::wire::Request;
-use crate::wire::Welcome;
-use crate::wire::Why;
+use crate::pending::{Pending, SealKey};
+use crate::token::{EXPORTER, JoinToken, TokenError};
+use crate::wire::{Answer, Join, Place, Request, Welcome, Why};
+use crate::{certificate, node, pending, wire};
 
 /// Timeout for one node's response. It writes to the log before responding.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -187,8 +171,10 @@ fn keep(
 ) -> Result<(), JoinError> {
     let Pending { identity, applicant, seal_key, .. } = pending;
     let (leaf, trusted) = certificates(token, welcome)?;
-    let ca =
-        trusted.first().cloned().ok_or_else(|| CertificateError::Content("the response contains no authority".into()))?;
+    let ca = trusted
+        .first()
+        .cloned()
+        .ok_or_else(|| CertificateError::Content("the response contains no authority".into()))?;
     let file = applicant.file(&leaf);
     let held = applicant.receive(leaf, ca)?;
     if held.facts.cluster != token.cluster || held.facts.number != identity.number() {
@@ -339,7 +325,9 @@ fn certificates(
 ) -> Result<(CertificateDer<'static>, Vec<CertificateDer<'static>>), JoinError> {
     let der = |text: &str| {
         let bytes = STANDARD.decode(text);
-        bytes.map(CertificateDer::from).map_err(|_| CertificateError::Content("the response contains no certificate".into()))
+        bytes
+            .map(CertificateDer::from)
+            .map_err(|_| CertificateError::Content("the response contains no certificate".into()))
     };
     let (leaf, ca) = (der(&welcome.certificate)?, der(&welcome.authority)?);
     if authority::fingerprint(&ca) != token.authority {

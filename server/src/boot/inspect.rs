@@ -3,14 +3,11 @@
 use std::io;
 use std::path::Path;
 
-use super::BootError;
-use keyward_node::config::Config;
-use keyward_node::config::SealKind;
-use keyward_node::config::Tls;
-use keyward_node::files;
-use keyward_node::key_file;
-use keyward_node::tls;
+use keyward_node::config::{Config, SealKind, Tls};
 use keyward_node::tls::TlsError;
+use keyward_node::{files, key_file, tls};
+
+use super::BootError;
 
 /// Reads the certificate and keys as startup would, and returns warnings for the operator. A file that the current user
 /// cannot read is only a warning, since the server's user may have access.
@@ -73,10 +70,7 @@ fn unless_barred(found: Result<Vec<String>, BootError>) -> Result<Vec<String>, B
         Err(BootError::Tls(TlsError::File { path, source }) | BootError::File { path, source })
             if source.kind() == io::ErrorKind::PermissionDenied =>
         {
-            Ok(vec![format!(
-                "{}: permission denied: run this as the server's user to check it",
-                path.display()
-            )])
+            Ok(vec![format!("{}: permission denied: run this as the server's user to check it", path.display())])
         }
         found => found,
     }
@@ -88,8 +82,10 @@ mod tests {
 
     #[test]
     fn warns_about_missing_audit_stream_directory() {
-        let mut config =
-            Config { seal: keyward_node::config::Seal { kind: SealKind::Shamir, ..Default::default() }, ..Config::default() };
+        let mut config = Config {
+            seal: keyward_node::config::Seal { kind: SealKind::Shamir, ..Default::default() },
+            ..Config::default()
+        };
         for (stream, lines) in [("stdout", 0), ("/nowhere/audit.jsonl", 1), ("/tmp/audit.jsonl", 0)] {
             config.audit.stream = Some(stream.into());
             assert_eq!(inspect(&config, 0).unwrap().len(), lines, "{stream}");

@@ -8,20 +8,19 @@ use std::sync::Arc;
 
 use keyward_audit::Journal;
 use keyward_model::event::{Event, EventKind, EventOutcome, ObjectChange, Subject, Ulid};
-use keyward_model::{Clock, Entropy, Id};
-use keyward_raft::{REMOVED, Survivor};
-pub use keyward_raft::{Remains, Role};
-use keyward_state::seal;
-use keyward_storage::Store;
-
-use super::BootError;
+use keyward_model::{Clock, Entropy, Id, SystemClock};
 use keyward_node::config::Config;
 use keyward_node::identity::Identity;
 use keyward_peers::node::ClusterError;
 use keyward_peers::recovery::Recovery;
 use keyward_peers::rows;
 use keyward_peers::rows::NodeRow;
-use keyward_model::SystemClock;
+use keyward_raft::{REMOVED, Survivor};
+pub use keyward_raft::{Remains, Role};
+use keyward_state::seal;
+use keyward_storage::Store;
+
+use super::BootError;
 
 /// A stopped node, locked so that it cannot be started during recovery.
 pub struct Stopped {

@@ -1,11 +1,14 @@
 //! Tests of complete servers over HTTP.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
 use keyward_core::runtime::observer::Observed;
-use keyward_core::tables::mounts::Closed;
+use keyward_core::tables::mounts::{Closed, Mount};
+use keyward_core::tables::{mounts, policies};
+use keyward_node::build;
 use keyward_node::config::{Listen, SealKind, Tls};
 use keyward_state::Draft;
 use serde_json::{Value, json};

@@ -8,19 +8,16 @@ mod write;
 
 use std::cmp::Ordering;
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Told};
+use keyward_core::tables::policies;
+use keyward_core::tables::policies::Stored;
 use keyward_model::{Table, Timestamp};
 use keyward_policy::{Ask, Operation};
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::{Value, json};
-
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::Told;
-use keyward_core::tables::policies;
-use keyward_core::tables::policies::Stored;
-use keyward_core::error::Refusal;
 
 /// Parameters of `sys/policy`. `sys/policies/acl` takes all but the last.
 const FIELDS: [Field; 9] = [

@@ -2,17 +2,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, SYS_QUERY};
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use keyward_wire::gotext;
 use serde_json::json;
 use sha2::Digest as _;
-
-use keyward_core::pipeline::endpoint::SYS_QUERY;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::error::Refusal;
 
 /// Accepted entropy sources. All of them use the operating system's generator.
 const SOURCES: [&str; 3] = ["platform", "seal", "all"];

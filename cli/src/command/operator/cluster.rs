@@ -1,52 +1,54 @@
-//! The nodes of a cluster: who they are, how one comes in, how one goes.
+//! Cluster membership: listing, adding and removing nodes.
 
 use clap::Args;
+use keyward_api::cluster::{self as api, Members};
 use keyward_sdk::Method;
 use serde_json::{Map, Value, json};
 
 use super::formats;
 use crate::command::Session;
+use crate::command::operator::cells::{cell_of, cell_or_dash};
 use crate::error::CliError;
-use crate::output::{Format, cell};
+use crate::output::Format;
 
-/// A token that lets one node in.
+/// Arguments of `operator join-token`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Example, on the new machine:\n  keyward server --join kwj1.… --listen 10.0.0.2:8200\n  keyward operator join-token -field=join_token | ssh node2 keyward server --join - --listen 10.0.0.2:8200"
 )]
 pub(crate) struct JoinToken {
-    /// How long it can be used, at most 15m [default: 15m]
+    /// The token's TTL, at most 15m [default: 15m]
     #[arg(long, value_name = "DURATION")]
     ttl: Option<String>,
-    /// Let in only a node of this name
+    /// Only admit a node with this name
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// The node takes the place of this member, by id or name: it gets its vote when it has everything, and the member goes
+    /// Replace this member (ID or name): once the new node has caught up, it becomes a voter and the old one is removed
     #[arg(long, value_name = "NODE")]
     replace: Option<String>,
 }
 
-/// A member.
+/// Arguments of `operator promote`.
 #[derive(Args, Debug)]
 pub(crate) struct Member {
-    /// Its id or name, as `keyward operator members` shows them
+    /// The member's ID or name, as shown by `keyward operator members`
     id: String,
 }
 
-/// A member that goes.
+/// Arguments of `operator remove`.
 #[derive(Args, Debug)]
 pub(crate) struct Remove {
-    /// Its id or name, as `keyward operator members` shows them
+    /// The member's ID or name, as shown by `keyward operator members`
     id: String,
-    /// Also if too few of the others answer for the cluster to go on
+    /// Remove it even if too few other nodes are reachable to keep a quorum
     #[arg(long)]
     force: bool,
 }
 
-/// Makes a join token and shows it.
+/// Creates and prints a join token.
 ///
 /// # Errors
-/// Refused, or the cluster cannot be founded.
+/// The request fails, for example because the cluster cannot be bootstrapped.
 pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result<(), CliError> {
     let mut body = Map::new();
     for (name, value) in [("ttl", &arguments.ttl), ("name", &arguments.name), ("replace", &arguments.replace)] {
@@ -54,24 +56,24 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
             body.insert(name.into(), value.as_str().into());
         }
     }
-    let answer = session.client()?.post("sys/cluster/join-token", &Value::Object(body))?.body;
-    if session.output.wrapped(&answer)? {
+    let answer = session.client()?.post("sys/cluster/join-token", &Value::Object(body))?;
+    if session.output.wrapped(&answer.body)? {
         return Ok(());
     }
-    session.output.warnings(&answer);
-    let data = &answer["data"];
+    session.output.warnings(&answer.body);
+    let (token, data) = super::split_data::<api::JoinToken>(answer);
     if session.output.format() != Format::Table || session.output.field().is_some() {
-        return session.output.document(data);
+        return session.output.document(&data);
     }
-    session.output.text(&format!("{}\n", cell(&data["join_token"])))?;
-    let whom = data["name"].as_str().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
-    let name = data["name"].as_str().map(|name| format!("--name {name} ")).unwrap_or_default();
+    session.output.text(&format!("{}\n", cell_of(&token.join_token)))?;
+    let whom = token.name.as_ref().map_or_else(|| "one node".to_owned(), |name| format!("the node `{name}`"));
+    let name = token.name.as_ref().map(|name| format!("--name {name} ")).unwrap_or_default();
     session.output.hint(&format!(
-        "\nIt lets in {whom}, once, until {}. On the new machine, with an empty data folder:\n\
+        "\nIt admits {whom}, once, until {}. On the new machine, with an empty data directory:\n\
          \x20 keyward server --join - {name}--listen HOST:8200      # asks for the token\n\
          HOST is that machine's own address, where the other nodes reach it.\n\
-         Whoever has it can become a member: hand it over as you would a password.",
-        cell(&data["expires"])
+         Anyone with this token can join the cluster: treat it like a password.",
+        cell_of(&token.expires)
     ));
     Ok(())
 }
@@ -79,33 +81,31 @@ pub(crate) fn join_token(session: &mut Session, arguments: &JoinToken) -> Result
 /// Shows the members.
 ///
 /// # Errors
-/// Refused.
+/// The request fails.
 pub(crate) fn members(session: &mut Session) -> Result<(), CliError> {
-    let answer = session.client()?.plain().get("sys/cluster/members", &[])?;
-    let Some(answer) = answer else {
-        return Err(CliError::Absent("this server does not know members".into(), None));
+    let Some((data, document)) = super::read_data(&session.client()?.plain(), "sys/cluster/members")? else {
+        return Err(CliError::Absent("this server does not report cluster members".into(), None));
     };
-    let data = &answer.body["data"];
-    session.output.rows(data, HEADERS, &rows(data))?;
-    remark(session, data);
-    formats::remark(&mut session.output, data);
-    if let Some(phase) = data["authority_rotation"].as_str().filter(|phase| *phase != "settled") {
-        session.output.hint(&format!("the node authority is being exchanged: {phase}"));
+    session.output.rows(&document, HEADERS, &rows(&data))?;
+    remark(session, &data);
+    formats::remark(&mut session.output, &data);
+    if let Some(phase) = data.authority_rotation.as_deref().filter(|phase| *phase != "settled") {
+        session.output.hint(&format!("the node CA is being rotated: {phase}"));
     }
     Ok(())
 }
 
-/// Says what the answer's data mean where something is wrong.
-pub(crate) fn remark(session: &mut Session, data: &Value) {
-    if data["leader"].is_null() {
-        session.output.hint("no node leads: nothing can be written, and how far the members are is not known");
+/// Warns if there is no leader or a member cannot become leader.
+pub(crate) fn remark(session: &mut Session, data: &Members) {
+    if data.leader.is_none() {
+        session.output.hint("no node leads: writes fail, and the members' lag is unknown");
     }
-    if data["members"].as_array().into_iter().flatten().any(|member| member["candidacy"] == "barred") {
-        session.output.hint("a node that cannot lead is sealed, or about to end: look at it with `keyward status`");
+    if data.members.iter().any(|member| member.candidacy.as_deref() == Some("barred")) {
+        session.output.hint("a node that cannot lead is sealed, or shutting down: check it with `keyward status`");
     }
 }
 
-/// The table's head.
+/// The headers of the members table.
 pub(crate) const HEADERS: &[&str] = &[
     "Id",
     "Name",
@@ -120,49 +120,50 @@ pub(crate) const HEADERS: &[&str] = &[
     "Version",
 ];
 
-/// The table's rows, from the answer's data.
-pub(crate) fn rows(data: &Value) -> Vec<Vec<String>> {
-    let members = data["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let shown = |value: &Value| if value.is_null() { "-".to_owned() } else { cell(value) };
-    let row = |member: &Value| {
-        let heard = match (member["leader"].as_bool(), member["last_heard_ms"].as_u64()) {
+/// The rows of the members table.
+pub(crate) fn rows(data: &Members) -> Vec<Vec<String>> {
+    let row = |member: &api::Member| {
+        let heard = match (member.leader, member.last_heard_ms) {
             (_, Some(ms)) => format!("{ms} ms ago"),
-            (Some(true), None) => "answers here".to_owned(),
+            (true, None) => "answers here".to_owned(),
             _ => "-".to_owned(),
         };
-        let id = if member["id"].is_null() { &member["raft_id"] } else { &member["id"] };
+
         vec![
-            shown(id),
-            shown(&member["name"]),
+            cell_or_dash(member.id.as_ref().or(member.raft_id.as_ref())),
+            cell_or_dash(member.name.as_ref()),
             role(data, member),
-            if member["leader"] == json!(true) { "*".to_owned() } else { String::new() },
-            match member["candidacy"].as_str() {
+            if member.leader { "*".to_owned() } else { String::new() },
+            match member.candidacy.as_deref() {
                 Some("willing") => "yes",
                 Some("reluctant") => "no space",
                 Some(_) => "no",
                 None => "-",
             }
             .to_owned(),
-            shown(&member["lag"]),
+            cell_or_dash(member.lag.as_ref()),
             heard,
-            shown(&member["node_address"]),
-            shown(&member["api_address"]),
-            shown(&member["certificate_until"]),
-            shown(&member["version"]),
+            cell_or_dash(member.node_address.as_ref()),
+            cell_or_dash(member.api_address.as_ref()),
+            cell_or_dash(member.certificate_until.as_ref()),
+            cell_or_dash(member.version.as_ref()),
         ]
     };
-    members.iter().map(row).collect()
+    data.members.iter().map(row).collect()
 }
 
-/// The role of a member, whose place it takes, and until when it has to come up if it did not yet.
-fn role(data: &Value, member: &Value) -> String {
-    let mut text = cell(&member["role"]);
-    if let Some(old) = member["replaces"].as_str() {
-        let members = data["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let named = members.iter().find(|other| other["raft_id"] == old).and_then(|other| other["name"].as_str());
+/// The member's role, the member that it replaces, and its deadline if it has never connected.
+fn role(data: &Members, member: &api::Member) -> String {
+    let mut text = cell_of(&member.role);
+    if let Some(old) = member.replaces.as_deref() {
+        let named = data
+            .members
+            .iter()
+            .find(|other| other.raft_id.as_deref() == Some(old))
+            .and_then(|other| other.name.as_deref());
         text.push_str(&format!(", for {}", named.unwrap_or(old)));
     }
-    if let Some(until) = member["awaited_until"].as_str() {
+    if let Some(until) = member.awaited_until.as_deref() {
         text.push_str(&format!(", never came up, goes at {until}"));
     }
     text
@@ -171,54 +172,56 @@ fn role(data: &Value, member: &Value) -> String {
 /// Removes a member.
 ///
 /// # Errors
-/// Refused, or there is no such member.
+/// The request fails, or there is no such member.
 pub(crate) fn remove(session: &mut Session, arguments: &Remove) -> Result<(), CliError> {
     let client = session.client()?;
     let path = format!("sys/cluster/members/{}", arguments.id.trim());
     let force: &[(&str, &str)] = if arguments.force { &[("force", "true")] } else { &[] };
     client.send(Method::Delete, &path, force, None)?.ok_or_else(|| absent(&arguments.id))?;
     session.output.say(&format!(
-        "removed {}; stop it if it still runs, keep its audit files, which alone tell what it answered, and empty its data folder: it \
+        "removed {}; stop it if it still runs, keep its audit files, the only record of its requests, and empty its data directory: it \
          holds a copy of everything",
         arguments.id.trim()
     ))
 }
 
-/// Lets a member vote that only listens yet.
+/// Promotes a learner to voter.
 ///
 /// # Errors
-/// Refused, or there is no such member.
+/// The request fails, or there is no such member.
 pub(crate) fn promote(session: &mut Session, arguments: &Member) -> Result<(), CliError> {
     let path = format!("sys/cluster/members/{}/promote", arguments.id.trim());
     session.client()?.send(Method::Post, &path, &[], Some(&json!({})))?.ok_or_else(|| absent(&arguments.id))?;
     session.output.say(&format!("{} votes", arguments.id.trim()))
 }
 
-/// Lets another node lead.
+/// Transfers leadership.
 ///
 /// # Errors
-/// Refused, or nobody can take over.
+/// The request fails, or no other node can become leader.
 pub(crate) fn step_down(session: &mut Session) -> Result<(), CliError> {
     session.client()?.put("sys/step-down", &json!({}))?;
-    session.output.say("another node leads, if there is one; `keyward operator members` shows which")
+    session
+        .output
+        .say("leadership was transferred, if there is another node; `keyward operator members` shows the leader")
 }
 
-/// Begins to exchange the node authority.
+/// Starts a rotation of the node CA.
 ///
 /// # Errors
-/// Refused, or one is under way.
+/// The request fails, or a rotation is in progress.
 pub(crate) fn rotate_ca(session: &mut Session) -> Result<(), CliError> {
     session.client()?.post("sys/cluster/rotate-ca", &json!({}))?;
     session.output.say(
-        "the node authority is being exchanged: members trust both, get new certificates, then forget the old one\n\
-         `keyward operator members` says when it is done; a member that is down keeps it waiting",
+        "the node CA is being rotated: members trust both, get new certificates, then drop the old CA\n\
+         `keyward operator members` says when it is done; a member that is down delays it",
     )
 }
 
 fn absent(id: &str) -> CliError {
     CliError::Absent(
         format!("there is no member `{}`", id.trim()),
-        Some("those there are: `keyward operator members`".into()),
+        Some("list the members: `keyward operator members`".into()),
     )
 }
 
@@ -227,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_has_a_cell_for_every_head() {
+    fn rows_have_a_cell_for_every_header() {
         let data = json!({"members": [
             {"id": "a", "raft_id": "1", "name": "one", "role": "voter", "leader": true, "lag": 0,
              "candidacy": "willing",
@@ -235,7 +238,7 @@ mod tests {
             {"id": null, "raft_id": "2", "name": null, "role": "leaving", "leader": false, "lag": null,
              "last_heard_ms": 12, "node_address": "h:3", "api_address": null, "certificate_until": null},
         ]});
-        let rows = rows(&data);
+        let rows = rows(&keyward_api::decode(&data));
         assert!(rows.iter().all(|row| row.len() == HEADERS.len()));
         assert_eq!(rows[0][..7], ["a", "one", "voter", "*", "yes", "0", "answers here"]);
         assert_eq!(rows[1][..7], ["2", "-", "leaving", "", "-", "-", "12 ms ago"]);

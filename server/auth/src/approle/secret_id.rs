@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::login::settings;
 use keyward_model::Timestamp;
 use keyward_wire::cidr::{self, Cidr};
 use keyward_wire::fields::{Field, Params};
@@ -12,8 +14,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::role::{Role, check_networks};
-use keyward_core::pipeline::login::settings;
-use keyward_core::error::Refusal;
 
 /// Parameters of a request to create a secret ID.
 pub(super) const FIELDS: [Field; 6] = [

@@ -1,16 +1,14 @@
 //! `role/…/token-ttl` and similar paths: role settings that have their own endpoints.
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint};
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 use serde_json::{Map, Value, json};
 
-use super::role;
 use super::roles::{change, find, only, parameters};
-use super::{READS, WRITES};
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::error::Refusal;
+use super::{READS, WRITES, role};
 
 /// Defines a read, a write and a reset endpoint for each setting.
 macro_rules! endpoints {

@@ -1,5 +1,8 @@
 //! `config`: the optional settings of a mount.
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{At, Given, Prepared};
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Params;
@@ -9,11 +12,6 @@ use serde_json::json;
 use crate::entries;
 use crate::import::prepared;
 use crate::text::set;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::At;
-use keyward_core::pipeline::import::Given;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::error::Refusal;
 
 /// The mount's settings. Fields are named after the API parameters.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

@@ -3,6 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
+use keyward_core::identity::token::Token;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::pipeline::login::{Claim, Settings, Who, causes};
+use keyward_core::tables::mounts::Mount;
 use keyward_state::Draft;
 
 use super::chain::Presented;
@@ -10,18 +17,7 @@ use super::config::{self, Config};
 use super::crl::Revoked;
 use super::role::Role;
 use crate::entries;
-use crate::text::given;
-use crate::text::quoted;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::Claim;
-use keyward_core::pipeline::login::Settings;
-use keyward_core::pipeline::login::Who;
-use keyward_core::pipeline::login::causes;
-use keyward_core::tables::mounts::Mount;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::asserted::Asserted;
-use keyward_core::identity::token::Token;
+use crate::text::{given, quoted};
 
 /// The error for every invalid certificate or role.
 const WRONG: Refusal = Refusal::LoginFailed("invalid certificate or no client certificate supplied");

@@ -2,6 +2,9 @@
 
 use std::sync::OnceLock;
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::login::Settings;
+use keyward_core::tables::mounts::Mount;
 use keyward_wire::fields::{Field, Params};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -10,16 +13,8 @@ use serde_json::{Value, json};
 
 use super::leaf::{self, Leaf};
 use crate::entries;
-use crate::entries::Entry;
-use crate::entries::TokenRole;
-use crate::text::glob;
-use crate::text::pem;
-use crate::text::quoted;
-use crate::text::set;
-use crate::text::unsupported;
-use keyward_core::pipeline::login::Settings;
-use keyward_core::tables::mounts::Mount;
-use keyward_core::error::Refusal;
+use crate::entries::{Entry, TokenRole};
+use crate::text::{glob, pem, quoted, set, unsupported};
 
 const FIELDS: [Field; 13] = [
     Field::texts("allowed_common_names"),

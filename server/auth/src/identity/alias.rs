@@ -1,5 +1,11 @@
 //! `entity-alias`: the names of entities in auth methods.
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::admit::free_name;
+use keyward_core::identity::subjects::records::{Alias, Entity, Place};
+use keyward_core::identity::subjects::{change, rows};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint};
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
@@ -7,16 +13,6 @@ use keyward_wire::fields::Field;
 use serde_json::json;
 
 use super::{DELETE, LIST, changes, list, place, reads, shown, text};
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::admit::free_name;
-use keyward_core::identity::subjects::records::Alias;
-use keyward_core::identity::subjects::records::Entity;
-use keyward_core::identity::subjects::records::Place;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::rows;
 
 const FIELDS: [Field; 5] = [
     Field::text("id"),

@@ -2,21 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::admit::free_name;
+use keyward_core::identity::subjects::records::Entity;
+use keyward_core::identity::subjects::{change, rows, rules};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint};
 use keyward_model::Id;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::json;
 
 use super::{DELETE, LIST, changes, ids, list, reads, shown, text};
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::admit::free_name;
-use keyward_core::identity::subjects::records::Entity;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::rows;
-use keyward_core::identity::subjects::rules;
 
 const FIELDS: [Field; 5] = [
     Field::text("id"),

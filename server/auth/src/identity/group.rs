@@ -1,5 +1,10 @@
 //! `group`: entities and groups that share policies.
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::{Group, GroupKind};
+use keyward_core::identity::subjects::{change, rows, rules};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint};
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
@@ -7,15 +12,6 @@ use keyward_wire::fields::Field;
 use serde_json::json;
 
 use super::{DELETE, LIST, changes, ids, list, reads, shown, text};
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::Group;
-use keyward_core::identity::subjects::records::GroupKind;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::rows;
-use keyward_core::identity::subjects::rules;
 
 const FIELDS: [Field; 7] = [
     Field::text("id"),

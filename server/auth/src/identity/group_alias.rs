@@ -1,5 +1,10 @@
 //! `group-alias`: the names of external groups in auth methods.
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::{Group, GroupAlias, GroupKind, Place};
+use keyward_core::identity::subjects::{change, rows};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint};
 use keyward_model::Id;
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
@@ -8,16 +13,6 @@ use serde_json::json;
 
 use super::group::free_name;
 use super::{DELETE, LIST, changes, list, place, reads, shown, text};
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::records::Group;
-use keyward_core::identity::subjects::records::GroupAlias;
-use keyward_core::identity::subjects::records::GroupKind;
-use keyward_core::identity::subjects::records::Place;
-use keyward_core::identity::subjects::change;
-use keyward_core::identity::subjects::rows;
 
 const FIELDS: [Field; 4] =
     [Field::text("id"), Field::text("name"), Field::text("canonical_id"), Field::text("mount_accessor")];

@@ -2,20 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::records::{Alias, Entity, Group, GroupAlias, Place};
+use keyward_core::identity::subjects::rows::{Rows, Seen};
+use keyward_core::identity::subjects::{above, rows};
+use keyward_core::tables::mounts::MountTable;
 use keyward_model::{Id, Timestamp};
 use serde_json::{Value, json};
-
-use keyward_core::tables::mounts::MountTable;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::above;
-use keyward_core::identity::subjects::records::Alias;
-use keyward_core::identity::subjects::records::Entity;
-use keyward_core::identity::subjects::records::Group;
-use keyward_core::identity::subjects::records::GroupAlias;
-use keyward_core::identity::subjects::records::Place;
-use keyward_core::identity::subjects::rows;
-use keyward_core::identity::subjects::rows::Rows;
-use keyward_core::identity::subjects::rows::Seen;
 
 /// Vault's name for the root namespace, the only one in Keyward.
 const NAMESPACE: &str = "root";

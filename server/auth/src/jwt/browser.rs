@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::{Claim, causes};
 use keyward_model::{Secret, SecretBytes};
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
@@ -20,13 +23,7 @@ use crate::entries;
 use crate::jose::Claims;
 use crate::jose::published::Document;
 use crate::remote::bearer;
-use crate::text::credential;
-use crate::text::given;
-use crate::text::quoted;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::Claim;
-use keyward_core::pipeline::login::causes;
-use keyward_core::error::Refusal;
+use crate::text::{credential, given, quoted};
 
 const NO_CLIENT: &str = "OIDC login is not configured for this mount";
 /// Allowed skew of the provider's clock for `auth_time`, in seconds.

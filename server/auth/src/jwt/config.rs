@@ -3,7 +3,11 @@
 
 use std::sync::OnceLock;
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{At, Given, Prepared};
 use keyward_model::Secret;
+use keyward_peers::secret_text;
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::{Field, Params};
@@ -15,15 +19,7 @@ use super::issuer::{Keys, WELL_KNOWN};
 use crate::entries;
 use crate::import::prepared;
 use crate::jose::is_algorithm;
-use crate::text::credential;
-use crate::text::given;
-use crate::text::unsupported;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::At;
-use keyward_core::pipeline::import::Given;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::error::Refusal;
-use keyward_peers::secret_text;
+use crate::text::{credential, given, unsupported};
 
 const FIELDS: [Field; 16] = [
     Field::text("bound_issuer"),

@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::parsed::Parsed;
+use keyward_core::pipeline::login::{Claim, Who, causes};
 use keyward_wire::fields::Field;
 use serde_json::Value;
 
@@ -10,19 +15,8 @@ use super::config::Config;
 use super::issuer;
 use super::role::{Kind, Matching, Role, items};
 use crate::entries;
-use crate::jose::Claims;
-use crate::jose::Leeway;
-use crate::text::credential;
-use crate::text::given;
-use crate::text::glob;
-use crate::text::quoted;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::parsed::Parsed;
-use keyward_core::pipeline::login::Claim;
-use keyward_core::pipeline::login::Who;
-use keyward_core::pipeline::login::causes;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::asserted::Asserted;
+use crate::jose::{Claims, Leeway};
+use crate::text::{credential, given, glob, quoted};
 
 /// The error for every invalid token or role.
 const WRONG: Refusal = Refusal::LoginFailed(

@@ -2,20 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::login::Settings;
+use keyward_core::tables::mounts::Mount;
 use keyward_wire::fields::{Field, Params};
 use keyward_wire::gotext::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::entries;
-use crate::entries::Entry;
-use crate::entries::TokenRole;
-use crate::text::given;
-use crate::text::set;
-use crate::text::unsupported;
-use keyward_core::pipeline::login::Settings;
-use keyward_core::tables::mounts::Mount;
-use keyward_core::error::Refusal;
+use crate::entries::{Entry, TokenRole};
+use crate::text::{given, set, unsupported};
 
 const FIELDS: [Field; 21] = [
     Field::texts("allowed_redirect_uris"),

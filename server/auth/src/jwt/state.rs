@@ -6,6 +6,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::pipeline::context::Context;
 use keyward_model::{Id, Secret};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -13,9 +16,6 @@ use subtle::ConstantTimeEq as _;
 
 use super::config::Public;
 use crate::text::given;
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token;
 
 /// Seconds that a user has to log in at the provider.
 const LIFE_S: i64 = 600;

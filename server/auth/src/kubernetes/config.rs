@@ -3,7 +3,11 @@
 
 use std::sync::OnceLock;
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::import::{At, Given, Prepared};
 use keyward_model::Secret;
+use keyward_peers::secret_text;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::{Field, Params};
 use serde::{Deserialize, Serialize};
@@ -15,15 +19,7 @@ use crate::entries;
 use crate::import::prepared;
 use crate::jose::KeySet;
 use crate::remote::Trust;
-use crate::text::credential;
-use crate::text::given;
-use crate::text::unsupported;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::import::At;
-use keyward_core::pipeline::import::Given;
-use keyward_core::pipeline::import::Prepared;
-use keyward_core::error::Refusal;
-use keyward_peers::secret_text;
+use crate::text::{credential, given, unsupported};
 
 const FIELDS: [Field; 9] = [
     Field::bool("disable_iss_validation"),
@@ -145,6 +141,7 @@ pub(super) async fn write(context: &Context<'_>) -> Result<Answer, Refusal> {
 pub(super) fn import<'a>(at: At<'a>, given: Given<'a>) -> Result<Prepared<'a>, Refusal> {
     let (params, note) = given.params(&FIELDS)?;
     let config = Config::given(&params)?;
-    let lacking = config.public.authority().err().map(|why| format!("logins fail until the configuration is rewritten: {why}"));
+    let lacking =
+        config.public.authority().err().map(|why| format!("logins fail until the configuration is rewritten: {why}"));
     prepared(at, config, lacking.or(note))
 }

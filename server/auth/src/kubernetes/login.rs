@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::asserted::Asserted;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::login::{Claim, Who, causes};
 use keyward_wire::fields::Field;
 
 use super::api::Cluster;
@@ -9,19 +13,8 @@ use super::config::{Config, Public};
 use super::role::{AliasSource, Role};
 use crate::entries;
 use crate::entries::DENIED;
-use crate::jose::Claims;
-use crate::jose::Jwt;
-use crate::jose::Leeway;
-use crate::text::credential;
-use crate::text::given;
-use crate::text::glob;
-use crate::text::quoted;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::login::Claim;
-use keyward_core::pipeline::login::Who;
-use keyward_core::pipeline::login::causes;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::asserted::Asserted;
+use crate::jose::{Claims, Jwt, Leeway};
+use crate::text::{credential, given, glob, quoted};
 
 /// Maximum number of audiences in a TokenReview.
 const AUDIENCES_MAX: usize = 32;
@@ -108,7 +101,10 @@ async fn judge(context: &Context<'_>, config: &Config, role: &Role, token: &str)
         drop(claims);
         let user = cluster.review(token, &audiences).await?;
         if user["username"] != format!("system:serviceaccount:{namespace}:{name}") || user["uid"] != *uid {
-            return Err(format!("the API server reports a different user for the token: {}", quoted(&user["username"])));
+            return Err(format!(
+                "the API server reports a different user for the token: {}",
+                quoted(&user["username"])
+            ));
         }
     }
     if let Some(wanted) = wanted_labels {

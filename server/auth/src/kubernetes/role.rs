@@ -1,17 +1,16 @@
 //! `role/<name>`: which service accounts may log in, and the settings of their tokens.
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::login::Settings;
+use keyward_core::tables::mounts::Mount;
 use keyward_wire::fields::{Field, Params};
 use saphyr_parser::{Event, Parser};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::entries;
-use crate::entries::Entry;
-use crate::entries::TokenRole;
+use crate::entries::{Entry, TokenRole};
 use crate::text::set;
-use keyward_core::pipeline::login::Settings;
-use keyward_core::tables::mounts::Mount;
-use keyward_core::error::Refusal;
 
 const NAMES: &str = "bound_service_account_names";
 const NAMESPACES: &str = "bound_service_account_namespaces";

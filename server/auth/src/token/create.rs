@@ -4,27 +4,22 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::subjects::admit::admit;
+use keyward_core::identity::token;
+use keyward_core::identity::token::issue::Wish;
+use keyward_core::identity::token::ttl::{Bounds, SECOND};
+use keyward_core::identity::token::{Token, TokenKind, batch, issue, ttl};
+use keyward_core::pipeline::context::Context;
 use keyward_model::Secret;
 use keyward_model::event::EventKind;
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::{Field, Input, Params};
 use keyward_wire::json::{Kind, Raw};
+use keyward_wire::{duration, gotext};
 
 use super::roles::{self, Role, lesser};
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Refusal;
-use keyward_core::identity::subjects::admit::admit;
-use keyward_core::identity::token::issue;
-use keyward_core::identity::token::issue::Wish;
-use keyward_core::identity::token::ttl;
-use keyward_core::identity::token::ttl::Bounds;
-use keyward_core::identity::token::ttl::SECOND;
-use keyward_core::identity::token;
-use keyward_core::identity::token::Token;
-use keyward_core::identity::token::TokenKind;
-use keyward_core::identity::token::batch;
-use keyward_wire::{duration, gotext};
 
 const FIELDS: [Field; 14] = [
     Field::text("display_name"),

@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use keyward_core::error::Refusal;
+use keyward_core::identity::token;
+use keyward_core::identity::token::Token;
+use keyward_core::pipeline::context::Context;
 use keyward_model::event::EventKind;
 use keyward_model::{Id, Table, Timestamp};
 use keyward_state::draft::open;
@@ -11,10 +15,6 @@ use keyward_wire::fields::Field;
 use serde_json::{Map, Value, json};
 
 use super::{ACCESSOR, TOKEN, by_accessor, token_parameter};
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Refusal;
-use keyward_core::identity::token;
-use keyward_core::identity::token::Token;
 
 /// Number of rows read per page when listing accessors.
 const PAGE_ROWS: usize = 1024;
@@ -137,10 +137,10 @@ fn describe(token: &Token, shown: &str, now: Timestamp) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use keyward_core::identity::token::TokenKind;
     use keyward_model::SeededEntropy;
 
     use super::*;
-    use keyward_core::identity::token::TokenKind;
 
     #[test]
     fn optional_fields_appear_only_when_set() {

@@ -1,19 +1,15 @@
 //! `sys/backups/status` reports the schedule, the last backup and the last rehearsal. `sys/backups/rehearsal` records
 //! the result of a rehearsal.
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Runs, Told};
 use keyward_model::Timestamp;
 use keyward_state::Draft;
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
-use crate::status::BackupStatus;
-use crate::status::Rehearsal;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::Runs;
-use keyward_core::pipeline::endpoint::Told;
-use keyward_core::error::Refusal;
+use crate::status::{BackupStatus, Rehearsal};
 
 /// Maximum length of a rehearsal's location or error, in characters.
 pub const TEXT_CHARS_MAX: usize = 1024;

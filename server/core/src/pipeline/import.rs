@@ -3,7 +3,6 @@
 //! An importer handles one type of item: it reads, writes and removes it. The [`ledger`] decides, in the same way for
 //! all types, whether that happens.
 
-use crate::tables::ledger;
 use std::borrow::Cow;
 
 use keyward_api::import::Hidden;
@@ -21,7 +20,7 @@ use crate::authorization::secret::OperatorAuthorization;
 use crate::error::Refusal;
 use crate::runtime::worker::Worker;
 use crate::tables::mounts::Mount;
-use crate::tables::mounts;
+use crate::tables::{ledger, mounts};
 
 /// The first data format in which tokens, roles and users are marked as imported.
 pub const FORMAT: u32 = 5;

@@ -15,8 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::Problem;
-use crate::error::Refusal;
+use crate::error::{Problem, Refusal};
 
 /// An API: its path prefix and its routes.
 #[derive(Debug)]
@@ -144,7 +143,11 @@ impl<S: Sync> FromRequestParts<S> for Door {
     type Rejection = Stop;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Stop> {
-        parts.extensions.get().cloned().ok_or_else(|| Refusal::internal("a router was called without a dispatcher").into())
+        parts
+            .extensions
+            .get()
+            .cloned()
+            .ok_or_else(|| Refusal::internal("a router was called without a dispatcher").into())
     }
 }
 

@@ -1,15 +1,13 @@
 //! Handshakes between nodes of one cluster, of two, and with certificates of other kinds.
 
+use keyward_model::{Clock as _, SystemClock};
+use keyward_node::config::LEAF_S;
 use rustls_pki_types::PrivateKeyDer;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::*;
-use keyward_node::config::LEAF_S;
-use crate::authority::Authority;
-use crate::authority::Subject;
+use crate::authority::{Authority, Subject};
 use crate::certificate::Applicant;
-use keyward_model::Clock as _;
-use keyward_model::SystemClock;
 
 const CLUSTER: Id = Id([1; 16]);
 

@@ -1,5 +1,9 @@
 //! KV version 1: one value per path, no versions.
 
+use keyward_core::authorization::secret::{Change, List, Read};
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Exists, Told};
 use keyward_model::Table;
 use keyward_model::event::EventKind;
 use keyward_policy::Operation;
@@ -10,19 +14,7 @@ use keyward_wire::json::{Kind, Raw};
 use serde_json::json;
 
 use super::kv2::apply;
-use keyward_core::authorization::secret::Change;
-use keyward_core::authorization::secret::List;
-use keyward_core::authorization::secret::Read;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::endpoint::Exists;
-use keyward_core::pipeline::endpoint::Told;
-use keyward_core::error::Refusal;
-use crate::store::SecretStore;
-use crate::store::canonical;
-use crate::store::lookup;
+use crate::store::{SecretStore, canonical, lookup};
 
 /// The existence check of all engines whose secrets this server stores.
 #[expect(clippy::disallowed_methods, reason = "it decides between `create` and `update`")]

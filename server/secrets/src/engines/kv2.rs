@@ -6,6 +6,11 @@ mod aliases;
 mod import;
 mod list;
 
+use keyward_core::authorization::secret::{Authorization, Change, Read, ReadMetadata, VersionSelector};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::endpoint::{Act, Endpoint, Engine, Told};
+use keyward_core::tables::mounts;
 use keyward_kv::render::{self, Detail};
 use keyward_kv::{ConfigChange, subkeys};
 use keyward_model::Table;
@@ -15,27 +20,9 @@ use keyward_state::Draft;
 use keyward_wire::answer::{Answer, Form};
 use keyward_wire::fields::Field;
 
-use keyward_core::authorization::secret::Authorization;
-use keyward_core::authorization::secret::Change;
-use keyward_core::authorization::secret::Read;
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::endpoint::Act;
-use keyward_core::pipeline::endpoint::Endpoint;
-use keyward_core::pipeline::endpoint::Engine;
-use keyward_core::pipeline::endpoint::Told;
-use keyward_core::tables::mounts;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
 use crate::engines::kv1::EXISTS;
 use crate::store;
-use crate::store::Applied;
-use crate::store::ChangeError;
-use crate::store::FoundVersion;
-use crate::store::SecretStore;
-use crate::store::VersionValue;
-use crate::store::canonical;
+use crate::store::{Applied, ChangeError, FoundVersion, SecretStore, VersionValue, canonical};
 
 /// The engine's name in mount rows.
 pub const KIND: &str = store::KV2;

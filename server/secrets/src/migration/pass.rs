@@ -4,6 +4,9 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use keyward_core::audit::record::Facts;
+use keyward_core::error::Refusal;
+use keyward_core::runtime::workflow::Left;
 use keyward_model::Id;
 use keyward_providers::Fault;
 use keyward_state::Draft;
@@ -12,9 +15,6 @@ use super::row::{Migration, Seen, still};
 use super::secret::{Came, Size, compare, fetch};
 use super::source::Source;
 use super::walk::Walk;
-use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
-use keyward_core::runtime::workflow::Left;
 use crate::store::SecretStore;
 
 /// Number of secrets per step.

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use keyward_core::error::Refusal;
 use keyward_providers::Fault;
 use serde_json::{Value, json};
 
 use super::source::Source;
 use super::walk::Walk;
-use keyward_core::error::Refusal;
 use crate::store::canonical;
 
 /// Time limit for counting names. If it is exceeded, the count is reported as incomplete.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keyward_core::error::Refusal;
 use keyward_kv::{Deletion, Imported, ImportedVersion, SecretRecord, Status, to_stored};
 use keyward_model::{Id, SecretBytes, Timestamp};
 use keyward_providers::kv::Metadata;
@@ -9,11 +10,7 @@ use keyward_state::Draft;
 use keyward_wire::json::Raw;
 
 use super::source::Source;
-use keyward_core::error::Refusal;
-use crate::store::ImportedRecord;
-use crate::store::Origin;
-use crate::store::SecretStore;
-use crate::store::canonical;
+use crate::store::{ImportedRecord, Origin, SecretStore, canonical};
 
 /// Bytes of values fetched per secret at a time. A larger secret is copied in chunks.
 const BYTES_AT_ONCE: usize = 4 << 20;

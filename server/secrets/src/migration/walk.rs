@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 
 use futures_util::future::try_join_all;
+use keyward_core::error::Refusal;
 
 use super::source::Source;
-use keyward_core::error::Refusal;
 use crate::store::SecretStore;
 
 /// Number of folders listed concurrently.

@@ -7,6 +7,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_core::audit::record::Facts;
+use keyward_core::authorization::secret::{
+    Authorization, Authorizer, Change, List, Read, ReadMetadata, Reason, VersionSelector, Versions,
+};
+use keyward_core::error::Refusal;
+use keyward_core::tables::mounts::Mount;
 use keyward_crypto::{CryptoError, Keyring};
 use keyward_kv::{Attributes, Deed, Resolution, SecretRecord, Selector, is_same};
 use keyward_model::event::{EventKind, EventOutcome};
@@ -20,18 +26,6 @@ use super::attribution::Caller;
 use super::path::join;
 use super::write::{Writer, check_mount};
 use super::{SecretStore, rows};
-use keyward_core::authorization::secret::Authorization;
-use keyward_core::authorization::secret::Authorizer;
-use keyward_core::authorization::secret::Change;
-use keyward_core::authorization::secret::List;
-use keyward_core::authorization::secret::Read;
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::authorization::secret::Reason;
-use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::authorization::secret::Versions;
-use keyward_core::tables::mounts::Mount;
-use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
 
 /// Secrets that are read from the backup at once.
 const PAGE: usize = 16;

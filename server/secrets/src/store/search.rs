@@ -4,18 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keyward_core::authorization::secret::{Authorization, Authorizer, List, ReadMetadata};
+use keyward_core::error::Refusal;
+use keyward_core::tables::mounts::Mount;
 use keyward_kv::SecretRecord;
 use keyward_providers::Fault;
 use serde::{Deserialize, Serialize};
 
 use super::path::join;
 use super::{SecretStore, rows};
-use keyward_core::authorization::secret::Authorization;
-use keyward_core::authorization::secret::Authorizer;
-use keyward_core::authorization::secret::List;
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::tables::mounts::Mount;
-use keyward_core::error::Refusal;
 
 /// Secrets and folders of one mount that one request examines.
 const EXAMINED_MAX: usize = 20_000;

@@ -2,26 +2,21 @@
 
 use std::cell::RefCell;
 
+use keyward_core::audit::record::Facts;
+use keyward_core::authorization::secret::{Authorization, Change, Read, VersionSelector, Versions};
+use keyward_core::error::Refusal;
 use keyward_kv::is_same;
 use keyward_model::SecretBytes;
 use keyward_policy::Operation;
 use keyward_providers::Fault;
 use keyward_providers::kv::Value;
+use keyward_secrets::store::{History, SecretStore};
 use keyward_state::Draft;
 use serde_json::json;
 
 use super::decide::AuthorizedCopy;
 use super::run::{self, Done, Failed, written};
-use keyward_core::authorization::secret::Authorization;
-use keyward_core::authorization::secret::Change;
-use keyward_core::authorization::secret::Read;
-use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::authorization::secret::Versions;
-use keyward_core::audit::record::Facts;
-use keyward_core::error::Refusal;
 use crate::api::input::signed;
-use keyward_secrets::store::History;
-use keyward_secrets::store::SecretStore;
 
 impl<'a> AuthorizedCopy<'a> {
     /// Copies or moves a secret and writes the audit records.

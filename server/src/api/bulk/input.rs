@@ -1,19 +1,14 @@
 //! Parsing and validation of bulk requests.
 
 use keyward_cedar::Action;
+use keyward_core::authorization::secret::{ReadMetadata, SecretOperation, VersionSelector};
+use keyward_core::error::{Problem, Refusal};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, unescape};
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
 
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::authorization::secret::SecretOperation;
-use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
-use crate::api::input::Members;
-use crate::api::input::invalid;
-use crate::api::input::purpose;
+use crate::api::input::{Members, invalid, purpose};
 
 /// Maximum operations per request.
 const OPERATIONS_MAX: usize = 200;

@@ -1,16 +1,16 @@
 //! Reads of values from external stores.
 
+use keyward_core::authorization::secret::Read;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
 use keyward_providers::Fault;
 use keyward_providers::kv::Value;
+use keyward_secrets::store::SecretStore;
 use keyward_wire::answer::Answer;
 
 use super::call::Understood;
 use super::read;
 use super::reading::Reading;
-use keyward_core::authorization::secret::Read;
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Refusal;
-use keyward_secrets::store::SecretStore;
 
 /// Handles an authorized read.
 ///

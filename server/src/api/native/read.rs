@@ -1,26 +1,20 @@
 //! Read handlers of the native API: values, metadata and lists.
 
+use keyward_core::authorization::secret::{List, Read, ReadMetadata, VersionSelector};
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
 use keyward_kv::{Attribution, Client, SecretRecord, Status, Version};
 use keyward_model::event::Ulid;
 use keyward_model::{SecretBytes, Timestamp};
 use keyward_policy::grant::Grant;
+use keyward_secrets::store::{FoundVersion, SecretStore, VersionValue};
 use keyward_wire::answer::{Answer, Form};
 use keyward_wire::json::write_string;
 use serde_json::{Map, Value, json};
 
-use keyward_core::authorization::secret::List;
-use keyward_core::authorization::secret::Read;
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::authorization::secret::VersionSelector;
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
 use crate::api::native::call::Understood;
 use crate::api::native::reading::Reading;
 use crate::api::native::route::View;
-use keyward_secrets::store::FoundVersion;
-use keyward_secrets::store::SecretStore;
-use keyward_secrets::store::VersionValue;
 
 /// The value of a version, or of one of its keys.
 ///

@@ -1,6 +1,10 @@
 //! Write handlers of the native API: maps an action to a change and builds the response.
 
+use keyward_core::authorization::secret::{Change, Lifecycle, ReadMetadata};
+use keyward_core::error::{Detail, Problem, Refusal};
+use keyward_core::pipeline::context::Context;
 use keyward_kv::{Attributes, KvError, LifecycleError, SecretRecord, Status, to_stored};
+use keyward_secrets::store::{Applied, ChangeError, SecretStore};
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Params;
 use serde_json::{Value, json};
@@ -8,18 +12,8 @@ use serde_json::{Value, json};
 use super::call::Understood;
 use super::read::{moment, owner_team};
 use super::route::Action;
-use keyward_core::authorization::secret::Change;
-use keyward_core::authorization::secret::Lifecycle;
-use keyward_core::authorization::secret::ReadMetadata;
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Detail;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
 use crate::api::input;
 use crate::api::input::invalid;
-use keyward_secrets::store::Applied;
-use keyward_secrets::store::ChangeError;
-use keyward_secrets::store::SecretStore;
 
 /// The change for an action; `None` for a read.
 pub(super) fn change_of(action: &Action, params: &Params<'_>) -> Option<Change> {

@@ -1,24 +1,16 @@
 //! Read handlers for the active rules, their versions, and drafts.
 
 use keyward_cedar::Document;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::rules::drafts::{Proposal, Wanted};
+use keyward_core::tables::rules::rows::{Changed, DRAFTS, Origin, Place, Seen, Version};
+use keyward_core::tables::rules::{drafts, rows};
 use keyward_state::keys::Keys;
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
 
 use super::{may_look, number, pv};
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
-use keyward_core::tables::rules::drafts;
-use keyward_core::tables::rules::drafts::Proposal;
-use keyward_core::tables::rules::drafts::Wanted;
-use keyward_core::tables::rules::rows;
-use keyward_core::tables::rules::rows::Changed;
-use keyward_core::tables::rules::rows::DRAFTS;
-use keyward_core::tables::rules::rows::Origin;
-use keyward_core::tables::rules::rows::Place;
-use keyward_core::tables::rules::rows::Seen;
-use keyward_core::tables::rules::rows::Version;
 use crate::api::input::Query;
 
 /// Versions per page.

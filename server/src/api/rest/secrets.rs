@@ -5,6 +5,8 @@ mod known;
 mod several;
 
 use http::Method;
+use keyward_core::error::{Problem, Refusal};
+use keyward_core::pipeline::router::{Answered, Ask, Door, Json, Query, Stop};
 use keyward_model::SecretUri;
 use keyward_model::secret_uri::{Form, Selector, unescape};
 use serde::{Deserialize, Serialize};
@@ -12,15 +14,6 @@ use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
-
-use keyward_core::error::Problem;
-use keyward_core::error::Refusal;
-use keyward_core::pipeline::router::Answered;
-use keyward_core::pipeline::router::Ask;
-use keyward_core::pipeline::router::Door;
-use keyward_core::pipeline::router::Json;
-use keyward_core::pipeline::router::Query;
-use keyward_core::pipeline::router::Stop;
 
 /// All routes.
 pub(super) fn routes() -> OpenApiRouter {
@@ -170,9 +163,11 @@ struct Written {
 async fn write(door: Door, Json(write): Json<Write>) -> Result<axum::Json<Written>, Stop> {
     let uri = SecretUri::parse(&write.uri, Form::Secret)?;
     if uri.selector().is_some() {
-        return Err(
-            Refusal::explained(Problem::INVALID_FIELD, "a write creates a new version: the URI must not name one").into()
-        );
+        return Err(Refusal::explained(
+            Problem::INVALID_FIELD,
+            "a write creates a new version: the URI must not name one",
+        )
+        .into());
     }
     let (method, data) = match uri.key().map(|key| unescape(key).unwrap_or_else(|| key.to_owned())) {
         Some(key) => (Method::PATCH, json!({ key: write.value })),

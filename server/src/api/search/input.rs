@@ -5,18 +5,16 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use keyward_cedar::Action;
+use keyward_core::error::Refusal;
+use keyward_core::tables::mounts::Mount;
 use keyward_crypto::Keyring;
 use keyward_model::secret_uri::{Form, SecretUri};
 use keyward_model::{Id, SecretUri as Uri};
+use keyward_secrets::store::{SearchPosition, SearchQuery};
 use keyward_wire::fields::Params;
 use keyward_wire::json::{Kind, Raw};
 
-use keyward_core::tables::mounts::Mount;
-use keyward_core::error::Refusal;
-use crate::api::input::Members;
-use crate::api::input::invalid;
-use keyward_secrets::store::SearchPosition;
-use keyward_secrets::store::SearchQuery;
+use crate::api::input::{Members, invalid};
 
 /// Members of a request.
 pub(super) const KNOWN: [&str; 5] = ["prefix", "name", "label", "limit", "after"];

@@ -1,10 +1,9 @@
 //! `sys/audit`: presents the audit log as Vault audit devices. They can only be changed in the configuration file.
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
 use keyward_wire::answer::Answer;
 use serde_json::{Value, json};
-
-use keyward_core::pipeline::context::Context;
-use keyward_core::error::Refusal;
 
 const CONFIGURED: &str =
     "audit device via API; the audit is always on, and `[audit]` in the configuration file sets it up";

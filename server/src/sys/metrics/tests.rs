@@ -1,10 +1,10 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use keyward_core::pipeline::pep;
 use serde_json::json;
 
 use super::*;
-use keyward_core::pipeline::pep;
 use crate::testing::{ask, on_a_node, request};
 
 /// Scrapes with `token` and returns the status and body.

@@ -1,9 +1,8 @@
 //! Plugin names and versions. All engines are built in, so each has one version and any other is an error.
 
-use keyward_wire::gotext::quote;
-
-use keyward_node::build::PLUGIN_VERSION;
 use keyward_core::error::Refusal;
+use keyward_node::build::PLUGIN_VERSION;
+use keyward_wire::gotext::quote;
 
 /// Auth methods that are built into Vault or OpenBao but not into Keyward.
 const METHODS: [&str; 11] =

@@ -1,13 +1,12 @@
 //! `sys/internal/ui/mounts[/<path>]`: the preflight request that clients send before using a mount.
 
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::tables::mounts::Mount;
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 use keyward_wire::fields::Field;
 use serde_json::{Map, Value, json};
-
-use keyward_core::pipeline::context::Context;
-use keyward_core::tables::mounts::Mount;
-use keyward_core::error::Refusal;
 
 const PATH: Field = Field::captured("path");
 

@@ -2,11 +2,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use keyward_core::audit::record::Facts;
+use keyward_core::jobs::policies::remove_ended;
 use keyward_core::runtime::worker::Worker;
 use serde_json::json;
 
 use super::*;
-use keyward_core::jobs::policies::remove_ended;
 use crate::testing::{ask, on_a_node, records};
 
 const TEXT: &str = "path \"secret/data/a\" { capabilities = [\"read\"] }";

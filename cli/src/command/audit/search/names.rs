@@ -1,7 +1,8 @@
-//! What the references in records stand for, as the server tells it.
+//! Resolves the references in audit records through the server.
 
 use std::collections::HashMap;
 
+use keyward_api::audit::{Heads, Resolved};
 use keyward_core::audit::references;
 use keyward_sdk::Error;
 use serde_json::{Value, json};
@@ -9,33 +10,33 @@ use serde_json::{Value, json};
 use crate::command::Session;
 use crate::error::CliError;
 
-/// Where the server resolves references.
+/// The endpoint that resolves references.
 const RESOLVE: &str = "audit/resolve";
-/// Names that are remembered; then they are asked for anew.
+/// The cache is cleared above this many entries.
 const KNOWN_MAX: usize = 10_000;
 
-/// A token, as far as it lives still.
+/// A token that still exists.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Token {
     pub(super) accessor: String,
     pub(super) display_name: String,
 }
 
-/// Names that were asked for. `None`: there is none.
+/// A cache of resolved names. `None` marks a reference without a name.
 #[derive(Default)]
 pub(super) struct Names {
     secrets: HashMap<String, Option<String>>,
     tokens: HashMap<String, Option<Token>>,
     nodes: Option<HashMap<String, String>>,
-    /// The server does not tell, and that was said.
+    /// Set once resolution has failed and the user was warned.
     silent: bool,
 }
 
 impl Names {
-    /// The references by which records name a secret.
+    /// Returns the references that records use for a secret.
     ///
     /// # Errors
-    /// The server does not tell.
+    /// The server does not resolve the secret.
     pub(super) fn references(&mut self, session: &mut Session, secret: &str) -> Result<Vec<String>, CliError> {
         if secret.starts_with("rr1.") {
             return Ok(vec![secret.to_owned()]);
@@ -43,22 +44,22 @@ impl Names {
         let told = session.client()?.post(RESOLVE, &json!({ "uri": secret })).inspect_err(|error| {
             if matches!(error, Error::Refused(refusal) if refusal.status == 403) {
                 session.output.hint(
-                    "records name a secret by a keyed reference, and the server tells it only to those whose policy has \
+                    "records name a secret by a keyed reference, and resolving it requires a policy with \
                      `update` on `audit/resolve`",
                 );
             }
         })?;
-        let references = strings(&told.body["data"]["refs"]);
+        let references = told.data::<Resolved>().unwrap_or_default().refs;
         if references.is_empty() {
-            return Err(CliError::Unexpected("the server names no reference".into()));
+            return Err(CliError::Unexpected("the server returned no reference".into()));
         }
-        // Of a secret that is not there nobody else can tell what it was called.
+        // The server cannot map the references of a deleted secret back to its name.
         let uri = if secret.contains("://") { secret.to_owned() } else { references::forms_of(secret).0 };
         self.secrets.extend(references.iter().map(|one| (one.clone(), Some(uri.clone()))));
         Ok(references)
     }
 
-    /// Asks for the names in these records that are not known yet.
+    /// Resolves the references in these records that are not cached yet.
     pub(super) fn learn(&mut self, session: &mut Session, records: &[Value]) {
         if self.nodes.is_none() && !records.is_empty() {
             self.nodes = Some(nodes(session).unwrap_or_default());
@@ -82,8 +83,8 @@ impl Names {
         }
         let told =
             session.client().and_then(|client| Ok(client.post(RESOLVE, &json!({ "refs": refs, "tokens": tokens }))?));
-        let data = match told {
-            Ok(told) => told.body["data"].clone(),
+        let mut data: Resolved = match told {
+            Ok(told) => told.data().unwrap_or_default(),
             Err(error) => {
                 self.silent = true;
                 let why = error.explain();
@@ -95,29 +96,27 @@ impl Names {
             }
         };
         for one in refs {
-            let name = data["uris"][&one].as_str().map(str::to_owned);
+            let name = data.uris.remove(&one).flatten();
             self.secrets.insert(one, name);
         }
         for one in tokens {
-            let told = &data["tokens"][&one];
-            let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
-            let token =
-                told.is_object().then(|| Token { accessor: text("accessor"), display_name: text("display_name") });
+            let token = data.tokens.remove(&one).flatten();
+            let token = token.map(|token| Token { accessor: token.accessor, display_name: token.display_name });
             self.tokens.insert(one, token);
         }
     }
 
-    /// The URI of what the record is about.
+    /// The URI of the record's secret.
     pub(super) fn secret(&self, record: &Value) -> Option<&str> {
         self.secrets.get(reference(record)?)?.as_deref()
     }
 
-    /// The token that called.
+    /// The caller's token.
     pub(super) fn token(&self, record: &Value) -> Option<&Token> {
         self.tokens.get(token(record)?)?.as_ref()
     }
 
-    /// What people call the node.
+    /// The name of the record's node.
     pub(super) fn node(&self, record: &Value) -> Option<&str> {
         self.nodes.as_ref()?.get(record["node"].as_str()?).map(String::as_str)
     }
@@ -131,17 +130,12 @@ pub(super) fn token(record: &Value) -> Option<&str> {
     record["auth"]["token_jti_hash"].as_str()
 }
 
-fn strings(list: &Value) -> Vec<String> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
-}
-
-/// The names of the nodes by their ids, of a cluster that has some.
+/// Node names by ID, if the cluster has any.
 fn nodes(session: &Session) -> Option<HashMap<String, String>> {
     let told = session.client().ok()?.get("sys/audit-heads", &[]).ok()??;
-    let heads = told.body["data"]["heads"].as_array()?.clone();
-    let named = heads.iter().filter_map(|head| {
-        let (node, _) = head["stream"].as_str()?.rsplit_once('-')?;
-        Some((node.to_owned(), head["name"].as_str()?.to_owned()))
+    let named = told.data::<Heads>()?.heads.into_iter().filter_map(|head| {
+        let (node, _) = head.stream.as_deref()?.rsplit_once('-')?;
+        Some((node.to_owned(), head.name?))
     });
     Some(named.collect())
 }

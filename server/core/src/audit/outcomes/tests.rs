@@ -1,13 +1,12 @@
-use crate::audit::record::{Facts, Others};
-use keyward_model::{Id, Timestamp};
 use std::fs;
 use std::path::Path;
 
 use keyward_audit::{AuditKey, Durability, Options};
-use keyward_model::{Secret, SeededEntropy};
+use keyward_model::{Id, Secret, SeededEntropy, Timestamp};
 use tempfile::TempDir;
 
 use super::*;
+use crate::audit::record::{Facts, Others};
 
 fn outcomes(folder: &Path, segment_bytes: u64) -> Outcomes {
     let key = AuditKey::from_seed(&Secret::new([1; 32])).unwrap();
@@ -130,5 +129,3 @@ fn records_stay_in_order_after_a_crash_at_any_line() {
         assert!(records.iter().zip(1_u64..).all(|(record, seq)| record["seq"] == seq));
     }
 }
-
-

@@ -2,14 +2,13 @@
 
 use std::fmt;
 
+use keyward_core::error::Refusal;
 use keyward_model::{Secret, SecretBytes};
+use keyward_peers::secret_text;
 use keyward_providers::vault::{self, Engine, Login};
 use keyward_wire::json::{Kind, Limits, Object};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use keyward_core::error::Refusal;
-use keyward_peers::secret_text;
 
 /// Default mount path of the AppRole auth method.
 const AUTH_MOUNT: &str = "approle";
@@ -69,7 +68,9 @@ impl Settings {
     /// A member is missing, unknown or conflicts with another.
     pub(super) fn read(store: &str, before: Option<Self>) -> Result<Self, Refusal> {
         let given = Object::parse(store.as_bytes(), &Limits::DEFAULT).ok().flatten();
-        let given = Given(given.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?);
+        let given = Given(
+            given.ok_or_else(|| Refusal::malformed("`store` must be an object that describes the external store"))?,
+        );
         if let Some((name, _)) = given.0.members().find(|(name, _)| !KNOWN.contains(&&**name)) {
             let known = KNOWN.join("`, `");
             return Err(Refusal::malformed(format!("`store` has no member `{name}`; it has `{known}`")));

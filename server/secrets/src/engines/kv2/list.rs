@@ -1,14 +1,14 @@
 //! Lists and scans of names, with paging and the policy's filter.
 
+use keyward_core::authorization::secret::List;
+use keyward_core::error::Refusal;
+use keyward_core::pipeline::context::Context;
+use keyward_core::pipeline::listing;
 use keyward_kv::render;
 use keyward_policy::Operation;
 use keyward_wire::answer::Answer;
 
 use super::{DETAILED_METADATA, METADATA};
-use keyward_core::authorization::secret::List;
-use keyward_core::pipeline::context::Context;
-use keyward_core::pipeline::listing;
-use keyward_core::error::Refusal;
 use crate::store::SecretStore;
 
 /// `LIST metadata/<folder>`, `SCAN metadata/<folder>`.

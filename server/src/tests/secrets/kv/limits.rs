@@ -1,16 +1,15 @@
 use std::cell::RefCell;
 
 use keyward_cedar::Sender;
+use keyward_core::audit::record::Facts;
+use keyward_core::authorization::secret::{Authorizer, List};
+use keyward_secrets::store::SecretStore;
 
 use super::*;
-use keyward_core::authorization::secret::Authorizer;
-use keyward_core::authorization::secret::List;
-use keyward_core::audit::record::Facts;
-use keyward_secrets::store::SecretStore;
 use crate::testing::{on_a_node, request};
 
 #[test]
-fn an_atomic_batch_stops_at_the_operation_that_passes_the_size_limit() {
+fn atomic_batch_stops_at_operation_that_exceeds_size_limit() {
     on_a_node(async |worker, _| {
         let value = "x".repeat(1 << 20);
         write(worker, "large", &[value.as_str(); 3]).await;
